@@ -26,11 +26,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum NodeAddress {
+    /// An IP address and a port, which need no lookup.
     At(SocketAddr),
+    /// A host name and a port.
     Named { host: String, port: u16 },
 }
 
-/// How the text of a [`LookupError`] begins. Nodes of all releases send that text, so these words must not change.
+/// How the text of a [`LookupError`] begins. When a member cannot reach a new node, it reports the error only as text,
+/// and the new node's machine looks for these words. The two may run different releases, so the words must not change.
 pub(super) const LOOKUP_FAILED: &str = "cannot look up";
 
 /// Why a host name could not be resolved.
@@ -53,7 +56,7 @@ impl FromStr for NodeAddress {
             return Ok(NodeAddress::At((ip, DEFAULT_PORT).into()));
         }
 
-        // The text is no IP address, so it must be a name.
+        // The text is no IP address, so it must be a name, perhaps followed by ':' and a port.
         let bad = |why: &str| Err(format!("{text:?} is not HOST:PORT: {why}"));
         let (host, port) = match text.rsplit_once(':') {
             None => (text, DEFAULT_PORT),
@@ -108,9 +111,11 @@ impl NodeAddress {
         }
     }
 
-    /// Where the node itself listens. If this is a name (other than `localhost`), it listens on all addresses: the
-    /// machine may resolve its own name to another address than the other machines do (127.0.1.1 on Debian), and its
-    /// address may change.
+    /// The local address at which the node with this address listens.
+    ///
+    /// A node with a name (other than `localhost`) listens on all addresses of its machine, for two reasons. The
+    /// machine may resolve its own name to another address than the other machines do (127.0.1.1 on Debian), and the
+    /// machine's address may change.
     pub fn to_listen(&self) -> SocketAddr {
         match self {
             NodeAddress::At(address) => *address,
@@ -119,8 +124,10 @@ impl NodeAddress {
         }
     }
 
-    /// Whether a node with a name must listen on IPv6 addresses too, because other machines may resolve the name only
-    /// to such an address. IPv6 addresses are often public. So a node without a certificate (`has_keys` is false)
+    /// Whether the node with this address must listen on IPv6 addresses too. `has_keys`: the node has a certificate.
+    ///
+    /// Other machines may resolve the node's name only to an IPv6 address, so a node with a name normally listens there
+    /// too. But IPv6 addresses are often public, and a node without a certificate accepts any caller. So such a node
     /// listens on them only if its name has no IPv4 address.
     pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
         match self {
@@ -155,7 +162,7 @@ impl NodeAddress {
         };
         let failed = |why: String| LookupError { host: host.clone(), why };
         let found = (host.as_str(), port).to_socket_addrs().map_err(|e| failed(reason(&e)))?;
-        // Prefer IPv4: `localhost` has two addresses, and a node listens on one of them.
+        // Prefer IPv4 (`false` sorts first): `localhost` has an address of each kind, and a node listens on 127.0.0.1.
         found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| failed("no address found".into()))
     }
 
@@ -172,7 +179,7 @@ impl NodeAddress {
     }
 }
 
-/// The resolver's own message, without what the standard library puts before it.
+/// The message of the system's resolver, without the prefix that the standard library adds, which ends with ": ".
 fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.rsplit(": ").next().unwrap_or(&text).to_owned()
@@ -193,6 +200,7 @@ struct CachedLookup {
     looked_up_at: Option<Instant>,
     /// The last lookup failed.
     failed: bool,
+    /// A lookup is running in the background.
     in_progress: bool,
 }
 
@@ -275,8 +283,8 @@ impl fmt::Display for NodeList {
 }
 
 impl NodeList {
-    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is
-    /// down.
+    /// The current addresses. Users name several nodes in case one is down, so names that cannot be resolved are left
+    /// out. Fails only if that leaves no address.
     pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
         let mut found = Vec::new();
         let mut last_error = None;

@@ -1,19 +1,26 @@
 //! Frames: the layout of a message on the wire.
 //!
 //! A frame is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header
-//! are together the *head*. The layout gives the offset of each field:
+//! are together the *head*. All numbers are little-endian.
 //!
 //! ```text
-//!  0  magic "kf"        2  version      3  kind        4  direction (0 request, 1 response) 5  zero ×3
-//!  8  call number (u64) 16 header length (u32)         20 body length (u32)
-//! 24  CRC32C of bytes 0..24 and the header             28 CRC32C of the body
-//! 32  header, then body                                       all numbers little-endian
+//! offset  bytes  field
+//!      0      2  magic "kf"
+//!      2      1  version of the protocol
+//!      3      1  kind of the message
+//!      4      4  direction: 0 for a request, 1 for a response
+//!      8      8  call number
+//!     16      4  length of the header
+//!     20      4  length of the body
+//!     24      4  CRC32C of the bytes 0..24 and the header
+//!     28      4  CRC32C of the body
+//!     32         header, then body
 //! ```
 //!
-//! The other end may be faulty or hostile, so a frame is read in two steps. For example, a prelude announces a body of
-//! 4 GiB: [`read_prelude`] refuses it before any memory is allocated. Between the steps, a server can wait until it has
-//! space for the frame. [`Prelude::read_rest`] then verifies the checksums. A frame that has begun must end in time, so
-//! that a silent sender cannot hold memory.
+//! The other end may be faulty or hostile, so a frame is read in two steps. [`read_prelude`] checks the lengths: a
+//! prelude that announces a body of 4 GiB is refused before any memory is allocated. [`Prelude::read_rest`] reads the
+//! header and the body, and verifies the checksums. Between the steps, a server can wait until it has space for the
+//! frame. A frame that has begun must end in time, so that a silent sender cannot hold memory.
 
 use super::message::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -32,14 +39,14 @@ pub const PROTOCOL: u8 = 3;
 pub(super) const MAGIC: [u8; 2] = *b"kf";
 /// The first bytes of a TLS handshake.
 const MAGIC_OF_TLS: [u8; 2] = [0x16, 0x03];
-/// The first bytes of the cs733 gateway's response to a frame: `ERR_…`.
+/// A node may have a second port, for the text protocol cs733. That port responds to a frame with `ERR_…`.
 const MAGIC_OF_CS733: [u8; 2] = *b"ER";
 const PRELUDE_BYTES: usize = 32;
 /// The bytes of the prelude that its first checksum covers.
 const CHECKED_BYTES: usize = 24;
 /// Minimum transfer rate of a frame that has begun, in bytes per second.
 const RATE_MIN: usize = 1 << 20;
-/// Time allowed for any frame, however small, in addition to that rate: the network may stall.
+/// Time allowed for any frame, however small, because the network may stall. The time at [`RATE_MIN`] is added to it.
 const FRAME_TIME: Duration = UNACKNOWLEDGED_MAX;
 
 /// The most frames that the writer of a connection takes from its queue at once.
@@ -49,7 +56,8 @@ const COPIED_BYTES_MAX: usize = 16 << 10;
 /// Copied bytes are written when there are this many.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Reported as an error of the kind `Unsupported`.
+/// The messages for an end that speaks another protocol. The error for TLS has the kind `Unsupported`, by which the
+/// server's handshake recognises it.
 const SPEAKS_TLS: &str = "the other end speaks TLS, but this one has no certificate: give it one (--tls DIR)";
 const SPEAKS_CS733: &str = "this is a port of the cs733 protocol: use the address of the node itself";
 
@@ -67,7 +75,7 @@ pub(super) struct Frame {
     pub message: Message,
 }
 
-/// A frame to be written, and the permits that it holds until then.
+/// A frame to be written. Its permits count it against the sender's limits on memory and calls, until it is written.
 pub(super) struct Outgoing {
     pub frame: Frame,
     pub permits: Vec<OwnedSemaphorePermit>,
@@ -94,6 +102,7 @@ impl Frame {
         head
     }
 
+    /// Append the prelude and the header to `head`, which may already hold other frames.
     fn append_head(&self, head: &mut BytesMut) {
         let Message { kind, header, body } = &self.message;
         let start = head.len();
@@ -104,10 +113,15 @@ impl Frame {
         head.put_u64_le(self.call);
         head.put_u32_le(header.len() as u32);
         head.put_u32_le(body.len() as u32);
-        head.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(&head[start..]), header));
+        head.put_u32_le(head_checksum(&head[start..], header));
         head.put_u32_le(crc32c::crc32c(body));
         head.put_slice(header);
     }
+}
+
+/// The checksum of the first [`CHECKED_BYTES`] of a prelude, and of the header.
+fn head_checksum(checked: &[u8], header: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(checked), header)
 }
 
 /// Wait without a time limit for the next frame to begin, and read its prelude. `None`: the other end closed the
@@ -121,7 +135,8 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
 
     let rest = async {
         while received < PRELUDE_BYTES {
-            // Another protocol may send fewer bytes than a prelude has, and then wait.
+            // An end that speaks another protocol may send fewer bytes than a prelude has, and then wait for a
+            // response. So check the magic now, not only when the prelude is complete.
             check_magic(&bytes[..received])?;
             match from.read(&mut bytes[received..]).await? {
                 0 => return Err(closed_within_frame()),
@@ -130,7 +145,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
         }
         Ok(())
     };
-    // A prelude is so small that it gets no time for its length.
+    // A prelude is so small that it counts as 0 bytes for the deadline.
     within_deadline(0, rest).await?;
     Prelude::parse(&bytes).map(Some)
 }
@@ -192,7 +207,7 @@ impl Prelude {
     pub(super) async fn read_rest(self, from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
         within_deadline(self.bytes(), async {
             let header = read_bytes(from, self.header_bytes).await?;
-            if crc32c::crc32c_append(crc32c::crc32c(&self.checked), &header) != self.head_crc {
+            if head_checksum(&self.checked, &header) != self.head_crc {
                 return Err(invalid("checksum mismatch in the header of a frame".into()));
             }
             let body = read_bytes(from, self.body_bytes).await?;
@@ -238,9 +253,9 @@ async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize) -> Resul
 /// Whether the other end must read at the minimum rate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteDeadline {
-    /// For requests: a server reads them when it has space for them.
+    /// For requests, because a server may stop reading until it has space for them.
     None,
-    /// For responses: until the caller has read them, they use memory that all callers share.
+    /// For responses, because they use memory that all callers share until their caller has read them.
     MinimumRate,
 }
 
@@ -264,7 +279,7 @@ pub(super) async fn write_frames(
     // The heads and the small bodies that are not written yet.
     let mut copied = BytesMut::new();
     // The permits of the batch, which are returned when the batch is written.
-    let mut held = Vec::new();
+    let mut batch_permits = Vec::new();
     loop {
         let received = frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await;
         if received == 0 {
@@ -272,7 +287,7 @@ pub(super) async fn write_frames(
         }
 
         for Outgoing { frame, permits } in batch.drain(..) {
-            held.extend(permits);
+            batch_permits.extend(permits);
             let Message { header, body, .. } = &frame.message;
             copied.reserve(PRELUDE_BYTES + header.len() + body.len().min(COPIED_BYTES_MAX));
             frame.append_head(&mut copied);
@@ -288,15 +303,16 @@ pub(super) async fn write_frames(
             }
         }
 
+        // Write the rest of the batch. The flush adds no bytes of its own.
         deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
         deadline.apply(0, write.flush()).await?;
-        held.clear();
+        batch_permits.clear();
 
         if frames.is_empty() {
             // An idle connection holds no buffers.
             batch = Vec::new();
             copied = BytesMut::new();
-            held = Vec::new();
+            batch_permits = Vec::new();
         }
     }
 }

@@ -1,8 +1,13 @@
 //! How the [ledger](super::keys::Ledger) of certificates spreads among the machines of a cluster.
 //!
-//! For example, `keelfs invite --revoke` gives the new revocation to each node that it reaches ([`tell`]). A node that
-//! was down asks the others later ([`learn`]), and so do clients. Such a request carries a digest of the caller's
-//! ledger, and the node sends its entries only if its own digest differs.
+//! The ledger is a set of entries, such as revocations, and is not part of the Raft log. Each machine has its own copy,
+//! and two requests bring the copies together:
+//!
+//! * [`tell`] gives one entry to a node. For example, `keelfs invite --revoke` gives the new revocation to each node
+//!   that it reaches.
+//! * [`learn`] fetches the entries of a node. So a node that was down gets that revocation later, and so do clients.
+//!   The request carries a *digest*, a hash of the caller's ledger. The node sends its entries only if its own digest
+//!   differs.
 //!
 //! Nodes of earlier releases refuse both requests.
 
@@ -18,7 +23,7 @@ use std::time::Instant;
 /// A node of an earlier release refuses the requests with a reason that contains these words. It gives no other sign.
 const UNKNOWN_KIND: &str = "message kind";
 
-/// A request to a node. It is sent as the body of a message, because it can be larger than a header may be.
+/// A request to a node. It is sent as the body of a message, because it can be too large for the message's header.
 #[derive(Serialize, Deserialize)]
 enum Request {
     /// Ask for a part of the node's ledger. `digest` is that of the same part of the caller's ledger.
@@ -35,7 +40,8 @@ enum Request {
 struct Response {
     /// The serial number of the node's certificate.
     serial: Serial,
-    /// Empty, unless the digests differ. `Err`: why the request has failed.
+    /// For `Get`, the node's entries, or none if the digests are equal. For `Add`, none. `Err`: why the request has
+    /// failed.
     entries: Result<Vec<Entry>, String>,
 }
 
@@ -56,11 +62,12 @@ impl From<CodecError> for GossipError {
     }
 }
 
-/// Add what a node knows to the ledger in `keys`, in memory. Returns the serial number of the node's certificate.
+/// Fetch a part of a node's ledger, and add its entries to the ledger in `keys`, without saving them. Returns the
+/// serial number of the node's certificate.
 pub async fn learn(link: &Link, keys: &Keys, part: LedgerPart, deadline: Instant) -> Result<Serial, GossipError> {
     let request = Request::Get { part, digest: keys.ledger().digest(part) };
     let response = call(link, &request, deadline).await?;
-    keys.learn_all(response.entries.map_err(GossipError::Failed)?);
+    keys.merge_into_ledger(response.entries.map_err(GossipError::Failed)?);
     Ok(response.serial)
 }
 
@@ -96,12 +103,15 @@ pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Mes
 
 /// Returns the entries for the response, or why the request is not allowed or has failed.
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
+    let is_scoped = caller.limit.is_some();
     match request {
-        Request::Get { part: LedgerPart::All, .. } | Request::Add(_) if caller.limit.is_some() => {
+        Request::Get { part: LedgerPart::All, .. } | Request::Add(_) if is_scoped => {
             Err("a scoped certificate cannot manage the certificates of the cluster".into())
         }
+        // A node records a use when it sees one itself, and takes no caller's word for it.
         Request::Add(Entry::Use { .. }) => Err("only a node records the use of a certificate".into()),
         Request::Add(entry) => {
+            // Add the entry in memory, and then make it durable.
             keys.learn(entry).map_err(|why| why.to_string())?;
             keys.save_ledger().await.map_err(|why| why.to_string())?;
             Ok(Vec::new())

@@ -8,7 +8,9 @@
 //! * A *refusal* with a reason, such as a wrong cluster id. The caller may try again.
 //! * A [`Rejection`]: the calling node may never take part, for example because it was removed from the cluster.
 //!
-//! With certificates, the TLS handshake comes first, and this one is encrypted.
+//! If the caller is a node, it may in turn reject the server after the welcome.
+//!
+//! With certificates, the TLS handshake comes first, and the messages above are encrypted.
 
 use super::frame::{self, Direction, Frame};
 use super::identity::{AdmissionCheck, Identity, NodeId, Rejection, Start};
@@ -29,8 +31,11 @@ const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// Sent by the caller.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
+    /// Nil for a client that accepts any cluster.
     pub cluster: Uuid,
+    /// `None`: the caller is a client.
     pub node: Option<NodeId>,
+    /// Which start of which data directory is calling. The admission check decides by this.
     pub start: Start,
     pub purpose: Purpose,
     /// The node that the caller wants to reach; `None`: any.
@@ -66,15 +71,15 @@ pub(super) async fn connect(
     match response.kind {
         KIND_HELLO => {}
         KIND_REFUSED => return Err(refused(String::from_utf8_lossy(&response.header).into_owned())),
-        KIND_REJECTED => return Err(rejected(&response.header, |rejection| notify(admission, rejection))),
+        KIND_REJECTED => return Err(report_rejection(&response.header, |rejection| notify(admission, rejection))),
         other => return Err(refused(format!("unexpected response of kind {other}"))),
     }
 
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
-    if let Err(rejection) = admit(&welcome, admission) {
-        // Tell the rejected node. It may learn this in no other way: if it believes that it leads, it calls nobody
-        // else.
+    if let Err(rejection) = admit_server(&welcome, admission) {
+        // Tell the server that it is rejected. Otherwise a node learns this when it calls another node, but a node that
+        // believes that it leads may call nobody else.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }
@@ -92,8 +97,9 @@ fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<()> {
     }
 }
 
-/// The server must be admitted too: a candidate must not count the vote of a node that has forgotten its earlier votes.
-fn admit(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> std::result::Result<(), Rejection> {
+/// Between two nodes, the caller checks the admission of the server too. For example, a candidate must not count the
+/// vote of a server that has forgotten its earlier votes.
+fn admit_server(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> std::result::Result<(), Rejection> {
     match (welcome.node, admission) {
         (Some(node), Some(admission)) => admission.admit(node, &welcome.start),
         _ => Ok(()),
@@ -107,8 +113,9 @@ pub(super) fn notify(admission: Option<&dyn AdmissionCheck>, rejection: Rejectio
     }
 }
 
-/// Decode a rejection of this process and report it. Returns the error for the connection.
-pub(super) fn rejected(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
+/// The other end has rejected this process: decode the rejection in `header`, and pass it to `report`. Returns the
+/// error with which the connection or the call fails.
+pub(super) fn report_rejection(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
     match codec::decode::<Rejection>("rejection", header) {
         Ok(rejection) => {
             report(rejection.clone());
@@ -118,22 +125,22 @@ pub(super) fn rejected(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
     }
 }
 
-/// The server's end of the handshake. Returns the hello if the caller is accepted. `proven` is the role in the caller's
-/// certificate, if it has presented one. `admit` decides whether a start of a node may take part.
+/// The server's end of the handshake. Returns the hello if the caller is accepted. `proven_role` is the role in the
+/// caller's certificate, if it has presented one. `admit` decides whether a start of a node may take part.
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Identity,
-    proven: Option<Role>,
+    proven_role: Option<Role>,
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> Result<Hello> {
     let first = match frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await {
-        // This error means that the caller has begun a TLS handshake.
+        // This error means that the caller has begun a TLS handshake, although this process has no certificate.
         Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_tls(stream, e).await),
         first => first?.message,
     };
 
     let checked = decode_hello(&first).and_then(|hello| {
-        check_hello(own, &hello, proven, admit)?;
+        check_hello(own, &hello, proven_role, admit)?;
         Ok(hello)
     });
     match checked {
@@ -163,6 +170,7 @@ fn decode_hello(first: &Message) -> std::result::Result<Hello, Denial> {
 
 /// Respond without TLS to a caller that uses it. The caller cannot decode the response, but sees that it is not TLS.
 async fn refuse_tls(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Error) -> Error {
+    // Linger before the connection is closed, so that the caller can still read the response.
     if send(stream, Direction::Response, KIND_REFUSED, why.to_string().as_bytes()).await.is_ok() {
         tls::linger(stream).await;
     }
@@ -173,15 +181,16 @@ async fn refuse_tls(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Err
 fn check_hello(
     own: &Identity,
     hello: &Hello,
-    proven: Option<Role>,
+    proven_role: Option<Role>,
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> std::result::Result<(), Denial> {
     let refused = |why: String| Err(Denial::Refused(why));
 
-    // The caller's cluster was replaced by this one. Its nodes may never take part again; its clients get the reason.
+    // If `keelfs recover` has replaced the caller's cluster with this one, a calling node may never take part again. A
+    // client only gets the reason. A caller with a client's certificate is a client, whatever its hello claims.
     if lineage::supersedes(own.cluster, hello.cluster) {
         let rejection = Rejection::superseded(hello.cluster, own.cluster);
-        let is_node = hello.node.is_some() && proven != Some(Role::Client);
+        let is_node = hello.node.is_some() && proven_role != Some(Role::Client);
         return Err(if is_node { Denial::Rejected(rejection) } else { Denial::Refused(rejection.why) });
     }
 
@@ -203,7 +212,7 @@ fn check_hello(
             other => refused(format!("a client may not open a link for {other:?} messages")),
         };
     };
-    if proven == Some(Role::Client) {
+    if proven_role == Some(Role::Client) {
         return refused(format!("the caller claims to be node {node}, but its certificate is that of a client"));
     }
     if hello.node == own.node {
@@ -212,11 +221,12 @@ fn check_hello(
     admit(node, &hello.start).map_err(Denial::Rejected)
 }
 
+/// How an error names this process.
 fn name(node: Option<NodeId>) -> String {
     node.map_or("not a node".into(), |node| format!("node {node}"))
 }
 
-/// Send one frame of the handshake. It has no body.
+/// Send one frame of the handshake. It has no body, and its call number is 0, because the calls begin at 1.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), direction: Direction, kind: u8, header: &[u8]) -> Result<()> {
     let message = Message { kind, header: Bytes::copy_from_slice(header), body: Bytes::new() };
     stream.write_all(&Frame { direction, call: 0, message }.head()).await?;

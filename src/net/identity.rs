@@ -2,7 +2,8 @@
 //!
 //! In each handshake, both ends present their [`Identity`]. A node id alone is not enough. For example, node 2 starts
 //! from an old copy of its data directory, and has forgotten a vote. If it voted again, a term could get two leaders.
-//! So a node also describes its [`Start`], and the [`AdmissionCheck`] of the other end may answer with a [`Rejection`].
+//! So a node also describes its [`Start`]: which data directory it runs on, and how often that directory was started.
+//! The [`AdmissionCheck`] of the other end examines the start, and may answer with a [`Rejection`].
 
 use super::keys::{Keys, Limit};
 use super::message::{KIND_REJECTED, Message, Purpose, SUPERSEDED};
@@ -20,7 +21,7 @@ pub struct Identity {
     pub cluster: uuid::Uuid,
     /// `None`: a client (a mount without a replica, the CLI).
     pub node: Option<NodeId>,
-    /// All zeros for a client.
+    /// A client has no data directory, so all fields of its start are zero.
     pub start: Start,
     /// With a certificate, every connection is encrypted and both ends prove their role. Without one, nothing is
     /// encrypted.
@@ -46,7 +47,7 @@ pub trait AdmissionCheck: Send + Sync + 'static {
     /// `Err`: this start of this node may never take part.
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection>;
 
-    /// Called when a peer has rejected this process.
+    /// Called in the opposite case: the admission check of another node has rejected this process.
     fn expelled(&self, rejection: Rejection);
 }
 
@@ -65,7 +66,8 @@ impl Rejection {
         Rejection { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
     }
 
-    /// Whether the node was rejected because its cluster was [replaced](super::lineage).
+    /// Whether the node was rejected because its cluster was [replaced](super::lineage). Only the text says so, because
+    /// a rejection is sent to nodes of all releases, and cannot get another field.
     pub fn is_superseded(&self) -> bool {
         self.why.starts_with(SUPERSEDED)
     }
@@ -79,7 +81,7 @@ impl Rejection {
     }
 }
 
-/// The other end of an accepted link.
+/// What a server knows about the other end of a connection that it has accepted.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub address: SocketAddr,

@@ -2,19 +2,23 @@
 //!
 //! After the loss of a majority, `keelfs recover` makes a new cluster from a remaining node. Nodes and clients of the
 //! old cluster may come back later, and must learn that their cluster was replaced. For example, cluster A is recovered
-//! at entry 90, which gives cluster B. The id of B has the same *family* as that of A, counts one recovery, and names
-//! entry 90. So B [supersedes] A.
+//! at entry 90, which gives cluster B. The id of B contains its *family*, a number that all clusters which descend from
+//! A have in common. The id also counts one recovery, and names entry 90. From the two ids alone, anybody can tell that
+//! B [supersedes] A.
 //!
-//! Every node and every handshake has the id anyway. So all members of a recovered cluster, also those that join later,
-//! recognise the nodes and clients of its predecessors, and a client that reaches both knows which one is current. The
-//! id is a UUID of version 8, whose content RFC 9562 leaves open. From the highest bit to the lowest:
+//! These facts are in the id because every node stores the id anyway, and every handshake sends it. So all members of a
+//! recovered cluster, also those that join later, recognise the nodes and clients of its predecessors. And a client
+//! that reaches both clusters knows which one is current.
+//!
+//! The id is a UUID of version 8, whose content RFC 9562 leaves open. A *first cluster*, which no recovery has made,
+//! may have any id, because users can choose it. These are the bits of a recovered cluster's id, from the highest:
 //!
 //! | bits | content |
 //! |---|---|
 //! | 40 | the family: a hash of the first cluster's id |
 //! | 8 | random |
 //! | 4 | the version of the UUID |
-//! | 12 | a checksum, because users can choose the id of a first cluster, which may then have version 8 too |
+//! | 12 | a checksum, which tells this id from the id of a first cluster that happens to have version 8 |
 //! | 2 | the variant of the UUID |
 //! | 6 | the number of recoveries since the first cluster |
 //! | 40 | the last log entry of the predecessor |
@@ -39,7 +43,7 @@ const ENTRY: BitField = BitField { lowest_bit: 16, width: 40 };
 /// The version of UUIDs with custom content.
 const CUSTOM_VERSION: u64 = 8;
 
-/// The id of a cluster that continues this one after the given log entry.
+/// A new id for the cluster that continues `cluster` after the given log entry.
 pub fn successor(cluster: Uuid, entry: u64) -> Uuid {
     let predecessor = Lineage::of(cluster);
     // A random UUID supplies the random bits and the variant.
@@ -69,7 +73,9 @@ pub fn recovered_at(cluster: Uuid) -> Option<u64> {
 /// What the id of a cluster says about its predecessors.
 struct Lineage {
     family: u64,
+    /// The number of recoveries since the first cluster.
     recoveries: u64,
+    /// The last log entry of the predecessor; 0 for a first cluster.
     entry: u64,
 }
 

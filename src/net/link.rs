@@ -33,9 +33,9 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, onesho
 use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
-/// Bytes of calls in flight on one link: queued, sent, or waiting for their responses.
+/// The most bytes of requests in flight on one link: queued, or sent and waiting for their responses.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// Frames queued for the writer.
+/// The most frames that wait to be written.
 const QUEUE_FRAMES_MAX: usize = 256;
 /// The buffer for reading responses.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -56,6 +56,7 @@ pub struct Link {
 
 /// What the clones of a link share.
 struct LinkState {
+    /// The identity of this process.
     own: Identity,
     address: SocketAddr,
     /// The node that must respond at the address. `None`: any node of the cluster.
@@ -63,10 +64,11 @@ struct LinkState {
     purpose: Purpose,
     /// Checks the other end, on a link between nodes.
     admission: Option<Arc<dyn AdmissionCheck>>,
-    /// The lock is fair, so requests are written in the order in which the calls were started.
+    /// `None`: not connected. A call holds this lock until its request is queued. The lock is fair, so requests are
+    /// written in the order in which the calls were started.
     connection: Arc<tokio::sync::Mutex<Option<Connection>>>,
     failures: Mutex<Failures>,
-    /// Logs refusals.
+    /// Logs refused handshakes, and only counts their repetitions.
     refused: Repeated,
     /// One permit for each byte of the requests in flight.
     in_flight: Arc<Semaphore>,
@@ -91,6 +93,7 @@ struct Failures {
 struct Connection {
     /// The requests to be written. It is closed when the connection is lost.
     queue: mpsc::Sender<Outgoing>,
+    /// Writes the queued requests. The connection's task drives it, and a caller may too.
     writer: Arc<Writer>,
     pending: Arc<PendingCalls>,
     /// The number of the next call.
@@ -187,15 +190,17 @@ impl LinkState {
     async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
         let broken = |why: String| NetError::Broken { address: self.address, why };
 
-        // Wait for the earlier calls to be queued, and for space among the bytes in flight.
+        // Wait for the earlier calls to be queued. Fail if a connection attempt has failed during that wait, or if
+        // attempts are paused. Then wait for space among the bytes in flight.
         let failures_before = self.failures.lock().count;
         let mut guard = self.connection.clone().lock_owned().await;
         self.check_failures(failures_before)?;
         let permit = self.in_flight.clone().acquire_many_owned(bytes).await.map_err(|e| broken(e.to_string()))?;
 
         if guard.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
-            // The attempt has its own task, which holds the lock and returns it. Otherwise calls whose deadline is
-            // shorter than the time to connect would start the attempt again and again.
+            // Connect in a separate task, which takes the lock and gives it back. So the attempt continues if this call
+            // times out. Otherwise calls whose deadline is shorter than the time to connect would never get a
+            // connection.
             let connecting = self.clone().spawn_connect(guard);
             guard = connecting.await.map_err(|e| broken(e.to_string()))??;
         }
@@ -209,12 +214,14 @@ impl LinkState {
         let call = QueuedCall { number, response, pending, admission: self.admission.clone(), _permit: permit };
 
         let frame = Frame { direction: Direction::Request, call: number, message };
-        // The permit is in `call` and not here, because it must last until the response arrives.
+        // The frame carries no permit: `call` holds it, because the bytes count as in flight until the response
+        // arrives.
         let outgoing = Outgoing { frame, permits: Vec::new() };
         let slot = connection.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
 
-        // A single call is written on this thread. With other calls in flight, more may follow at once, and the link's
-        // task writes them together.
+        // If all permits in use are this call's, no other call is in flight. Then write the request on this thread,
+        // which saves waking the connection's task. Otherwise more requests may follow at once, and that task writes
+        // them together.
         let is_only_call = self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX;
         if is_only_call {
             connection.writer.write_now(|| slot.send(outgoing));
@@ -224,11 +231,12 @@ impl LinkState {
         Ok(call)
     }
 
-    /// Returns the error of the last connection attempt, if this call should not make an attempt of its own: during the
-    /// pause after a refusal, or if an attempt has failed since the count of failures was `count_before`.
+    /// Returns the error of the last connection attempt, if this call should not make an attempt of its own. There are
+    /// two such cases:
     ///
-    /// So calls that waited for the lock during a failed attempt share its error. If each started its own attempt, they
-    /// would time out one after the other.
+    /// * The pause after a refused handshake has not ended.
+    /// * An attempt has failed while this call waited for the lock, so the count of failures is no longer
+    ///   `count_before`. If each waiting call made its own attempt, they would time out one after the other.
     fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
         let failures = self.failures.lock();
         let must_pause = failures.retry_at.is_some_and(|at| Instant::now() < at);
@@ -255,10 +263,13 @@ impl LinkState {
         failures.retry_at = Some(Instant::now() + pause);
         failures.refusals += 1;
 
-        // An operator has to fix a refusal. A node has one control link to each peer, so only that link logs it.
+        // An operator has to fix a refusal, so it is logged. A node has several links to each peer, and all would log
+        // the same. So only the one for heartbeats does.
         let is_between_nodes = self.admission.is_some();
         if is_between_nodes && self.purpose == Purpose::Control {
-            self.refused.warn("", why);
+            // All refusals of this link count as repetitions of one message.
+            let kind_of_message = "";
+            self.refused.warn(kind_of_message, why);
         }
     }
 
@@ -277,6 +288,7 @@ impl LinkState {
                 return Err(why);
             }
         }
+        // After a success, the next refusal starts with the shortest pause again.
         self.failures.lock().refusals = 0;
         Ok(guard)
     }
@@ -323,8 +335,8 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
         return NetError::CertificateDate { address, why };
     }
 
-    // The kernel reports `PermissionDenied` too, for a firewall. Unlike the errors of this crate, it has an error
-    // number.
+    // A refused handshake is `PermissionDenied`. The kernel reports that kind too, for a firewall, but its errors have
+    // an error number, and those of this crate do not.
     let is_from_kernel = error.raw_os_error().is_some();
     match error.kind() {
         // A process has responded, but refused the handshake or speaks another protocol.
@@ -442,7 +454,7 @@ impl QueuedCall {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {
                 let report = |rejection| handshake::notify(self.admission.as_deref(), rejection);
-                handshake::rejected(&message.header, report).to_string()
+                handshake::report_rejection(&message.header, report).to_string()
             }
             _ => return Ok(message),
         };
@@ -452,6 +464,7 @@ impl QueuedCall {
 
 impl Drop for QueuedCall {
     fn drop(&mut self) {
+        // An abandoned call would otherwise stay registered until a response arrives, which may be never.
         self.pending.remove(self.number);
     }
 }

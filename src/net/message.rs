@@ -1,33 +1,36 @@
 //! Messages, what links are for, and why a call can fail.
 //!
-//! Each message has a *kind*, a number that tells the receiver how to decode it. The kinds from 252 on belong to this
-//! crate; the users of links define the others.
+//! A *link* is the calling end of a connection. In a *call*, the link sends one message as a request, and gets one
+//! message as the response. Each message has a *kind*, a number that tells the receiver how to decode it. The kinds
+//! from 252 on belong to this crate; the users of links define the others.
 
 use super::tls_error::DateError;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
-/// The first frame of a link, in both directions.
+/// The first message of a connection, in both directions. In this *handshake*, each end says who it is.
 pub(super) const KIND_HELLO: u8 = 255;
-/// A response that gives the reason, as text, why a message was not handled.
+/// A response that gives the reason, as text, why the server sends no regular response.
 pub(super) const KIND_REFUSED: u8 = 254;
 /// A [`Rejection`](super::Rejection) of the node that gets this message. A server sends it as the response to a hello
 /// or to a later request, and a caller sends it at the end of the handshake.
 pub(super) const KIND_REJECTED: u8 = 253;
-/// A request or a response of [`gossip`](super::gossip).
+/// A request or a response with which machines exchange the ledger of certificates (see [`gossip`](super::gossip)).
 pub(super) const KIND_LEDGER: u8 = 252;
 
 /// A message in either direction: a kind, a bounded header, and raw bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     pub kind: u8,
+    /// The small part, such as an encoded request.
     pub header: Bytes,
+    /// The bulk data, such as the bytes of a write.
     pub body: Bytes,
 }
 
 impl Message {
-    /// The response to a message that cannot be handled; [`Link::call`](super::Link::call) returns it as
-    /// [`NetError::Refused`].
+    /// The response that a server sends if it cannot handle a message, or cannot send the regular response.
+    /// [`Link::call`](super::Link::call) returns it as [`NetError::Refused`].
     pub fn refused(why: impl Into<String>) -> Message {
         Message { kind: KIND_REFUSED, header: Bytes::from(why.into().into_bytes()), body: Bytes::new() }
     }
@@ -40,7 +43,7 @@ pub enum Purpose {
     Control,
     /// Log entries and the commit index.
     Append,
-    /// Snapshot items and bodies.
+    /// The parts of a Raft snapshot, and bodies of log entries.
     Snapshot,
     /// Forwarded requests, and everything from clients.
     Client,
@@ -56,18 +59,23 @@ impl Purpose {
 /// Why a call returned no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NetError {
+    /// No connection was established in time, so the message was not sent.
     #[error("cannot connect to {address}: {why}")]
     Connect { address: SocketAddr, why: String },
+    /// A process has responded, but one end does not accept the other.
     #[error("handshake with {address} failed: {why}")]
     Handshake { address: SocketAddr, why: String },
     #[error("connection to {address} lost: {why}")]
     Broken { address: SocketAddr, why: String },
     #[error("{address} did not respond in time")]
     Timeout { address: SocketAddr },
+    /// The message has arrived, and the server has responded with [`Message::refused`], or has rejected this node.
     #[error("{address} refused the message: {why}")]
     Refused { address: SocketAddr, why: String },
+    /// The message is too large to be sent.
     #[error("{what}: {length} bytes exceed the limit of {limit}")]
     TooLarge { what: &'static str, length: usize, limit: usize },
+    /// Like `Handshake`, but the only reason is that a certificate has expired or is not valid yet.
     #[error("handshake with {address} failed: {why}")]
     CertificateDate { address: SocketAddr, why: DateError },
 }
@@ -75,8 +83,8 @@ pub enum NetError {
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
 
-/// How the reason of a refused handshake begins if the caller's cluster was replaced. The text has to carry this fact:
-/// all releases decode that response, so it cannot get another field.
+/// How the reason of a refused handshake begins if the caller's cluster was replaced. The caller recognises the case by
+/// these words. The response cannot get a field for it, because earlier releases must still decode that response.
 pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {
@@ -100,14 +108,16 @@ impl NetError {
         matches!(self, NetError::Handshake { why, .. } if why.starts_with(SUPERSEDED))
     }
 
-    /// `false`: the message was certainly not handled. `true`: the outcome is unknown.
+    /// `false`: the message has certainly not reached the server's handler. `true`: the server may have executed it.
     pub fn may_have_arrived(&self) -> bool {
         match self {
             NetError::Connect { .. }
             | NetError::Handshake { .. }
             | NetError::CertificateDate { .. }
             | NetError::TooLarge { .. } => false,
-            NetError::Broken { .. } | NetError::Timeout { .. } | NetError::Refused { .. } => true,
+            NetError::Broken { .. } | NetError::Timeout { .. } => true,
+            // A server also refuses after it has executed a request, for example if the response is too large.
+            NetError::Refused { .. } => true,
         }
     }
 }

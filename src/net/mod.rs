@@ -6,8 +6,8 @@
 //!
 //! For example, a leader calls [`Link::call`] with a heartbeat for node 2. The link connects, both ends check each
 //! other in a handshake, and the heartbeat goes out as call 1. The handler of node 2 returns a message, which comes
-//! back as the response to call 1. A node keeps one link to each other node for each [`Purpose`], so that bulk data
-//! never delays that heartbeat.
+//! back as the response to call 1. A node keeps one link to each other node for each [`Purpose`], such as heartbeats or
+//! log entries, so that bulk data never delays that heartbeat.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -31,12 +31,13 @@
 //! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there
 //!   is space for it.
 //! * Every call has a deadline.
-//! * An [`AdmissionCheck`] decides which nodes may take part; this module does not know the members.
+//! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which decides which
+//!   nodes may take part.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
 //! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own CA whether
 //!   they are nodes or clients. A certificate names a role but no node id, because a node needs its certificate before
-//!   the cluster assigns its id. Cost: the stolen private key of one node can impersonate all nodes; but even one node
-//!   could do serious damage.
+//!   the cluster assigns its id. Cost: a thief with the private key of one node can impersonate all nodes. That is
+//!   accepted, because the thief could do serious damage even as a single node.
 
 mod address;
 mod frame;

@@ -1,6 +1,9 @@
-//! The test that members reach a new node. Before a node joins, its machine listens at the node's address and sends a
-//! random token to every caller; the members connect and compare. This finds closed ports, wrong addresses, and
-//! addresses that mean a different machine on each machine (127.0.0.1).
+//! The test that the members of a cluster can reach a new node, before that node joins.
+//!
+//! The new node does not run yet. So its machine listens at the node's future address, and sends a random *token* to
+//! every caller ([`answer_at`]). The members are given the address and the token. Each member connects, and compares
+//! what it receives with the token ([`reaches`]). This finds closed ports, wrong addresses, and addresses such as
+//! 127.0.0.1, which lead each member to its own machine.
 
 use super::address::{LOOKUP_FAILED, NodeAddress};
 use super::wire::listen;
@@ -13,22 +16,24 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-/// Time for the lookup, the connection and the token together.
+/// Time for the lookup, the connection and the token together. The token alone may take half of it.
 const REACH_TIME: Duration = Duration::from_secs(2);
 
 /// The reason if a process accepts the connection, but does not send the token.
 const TAKEN: &str = "another program listens there";
 
-/// Whether this error of [`reaches`] would remain once the new node runs. It is recognised by its words, because nodes
-/// of all releases send it as text.
+/// Whether this error of [`reaches`] would remain once the new node runs: another program has the port, or the name is
+/// unknown. The error is recognised by its words, because members of all releases report it as text.
 pub fn is_hopeless(why: &str) -> bool {
     why.contains(TAKEN) || why.contains(LOOKUP_FAILED)
 }
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
-    let listener = match listen(address.to_listen(), true).await {
-        // With network address translation, the others use an address that this machine does not have.
+    let with_ipv6 = true;
+    let listener = match listen(address.to_listen(), with_ipv6).await {
+        // With network address translation, the members use an address that this machine does not have. Then listen on
+        // all addresses that it has.
         Err(e) if e.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await?
         }

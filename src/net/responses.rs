@@ -12,7 +12,7 @@ use std::io::Result;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// Bytes of responses in progress on one connection.
+/// The most bytes of responses in progress on one connection.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 const _: () = assert!(RESPONSE_BYTES_MAX >= FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX);
@@ -21,15 +21,16 @@ const _: () = assert!(RESPONSE_BYTES_MAX >= FRAME_HEADER_BYTES_MAX + FRAME_BODY_
 pub(super) struct CallInProgress {
     /// The call number of the request, which the response repeats.
     pub number: u64,
-    /// Counts the call against the limit of its connection, until the response is written.
+    /// A connection may have only so many calls in progress. This permit counts the call until its response is written.
     pub permit: OwnedSemaphorePermit,
-    /// Counts the bytes of the request, until the response is made.
+    /// Requests have a budget too. These permits count the bytes of the request until the response is made.
     pub request_bytes: OwnedSemaphorePermit,
 }
 
 /// Where the responses of one connection go.
 #[derive(Clone)]
 pub(super) struct Responses {
+    /// The frames that wait to be written to the connection.
     queue: mpsc::Sender<Outgoing>,
     /// Each response needs a permit for each of its bytes from all of these.
     budgets: Vec<Arc<Semaphore>>,
@@ -38,8 +39,9 @@ pub(super) struct Responses {
 impl Responses {
     /// `shared`: a budget that this connection shares with others, in addition to its own.
     pub(super) fn new(queue: mpsc::Sender<Outgoing>, shared: Option<Arc<Semaphore>>) -> Responses {
-        let own = Arc::new(Semaphore::new(RESPONSE_BYTES_MAX));
-        Responses { queue, budgets: [own].into_iter().chain(shared).collect() }
+        let mut budgets = vec![Arc::new(Semaphore::new(RESPONSE_BYTES_MAX))];
+        budgets.extend(shared);
+        Responses { queue, budgets }
     }
 
     /// Wait until there is space for a response of the expected size, then make it and queue it.
@@ -49,25 +51,31 @@ impl Responses {
         expected_bytes: usize,
         response: impl Future<Output = Message>,
     ) -> Result<()> {
-        let mut held = ResponsePermits::take(self.budgets, expected_bytes).await?;
+        let mut space = ResponsePermits::take(self.budgets, expected_bytes).await?;
         let message = sendable(response.await);
-        drop(call.request_bytes);
-        held.resize(message.header.len() + message.body.len()).await?;
 
+        // The request has been handled, and the real size of the response is known.
+        drop(call.request_bytes);
+        space.resize(message.header.len() + message.body.len()).await?;
+
+        // The remaining permits go with the frame, and are returned when the frame has been written.
         let frame = Frame { direction: Direction::Response, call: call.number, message };
-        let permits = held.permits.into_iter().chain([call.permit]).collect();
+        let permits = space.permits.into_iter().chain([call.permit]).collect();
         // An error means that the caller has disconnected.
         self.queue.send(Outgoing { frame, permits }).await.map_err(std::io::Error::other)
     }
 }
 
-/// The permits of one response, one from each budget.
+/// The space that one response holds: the same number of permits from each budget.
 struct ResponsePermits {
     budgets: Vec<Arc<Semaphore>>,
+    /// One element for each budget, which holds all permits from that budget.
     permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl ResponsePermits {
+    /// Wait for this many permits from each budget. More than a connection's whole budget would never be available, so
+    /// the number is limited to that.
     async fn take(budgets: Vec<Arc<Semaphore>>, bytes: usize) -> Result<ResponsePermits> {
         let mut held = ResponsePermits { budgets, permits: Vec::new() };
         held.take_all(bytes.min(RESPONSE_BYTES_MAX)).await?;
@@ -82,8 +90,9 @@ impl ResponsePermits {
             self.permits.clear();
             return self.take_all(bytes).await;
         }
+        let surplus = current - bytes;
         for permit in &mut self.permits {
-            drop(permit.split(current - bytes));
+            drop(permit.split(surplus));
         }
         Ok(())
     }
@@ -97,8 +106,8 @@ impl ResponsePermits {
     }
 }
 
-/// Replace a response that is too large for a frame by a refusal. Otherwise the caller would close the connection, and
-/// with it end all its other calls.
+/// Replace a response that is too large for a frame by a refusal. A caller that gets an oversized frame closes the
+/// connection, which would also end all its other calls.
 fn sendable(message: Message) -> Message {
     if message.header.len() > FRAME_HEADER_BYTES_MAX || message.body.len() > FRAME_BODY_BYTES_MAX {
         Message::refused("the response is too large")

@@ -47,15 +47,15 @@ const HANDSHAKE_TIME_CROWDED: Duration = Duration::from_millis(250);
 const CLIENT_IDLE: Duration = Duration::from_secs(300);
 /// An idle client is disconnected after this shorter time if another client was refused because too many are connected.
 const CLIENT_IDLE_CROWDED: Duration = Duration::from_secs(10);
-/// Calls of one connection in progress at one time.
+/// The most calls of one connection in progress at one time.
 const CALLS_MAX: usize = 1024;
 /// Read buffers for each connection of a peer and of a client. That of a client is small because there are many
 /// clients; larger reads bypass the buffer.
 const PEER_BUFFER_BYTES: usize = 64 << 10;
 const CLIENT_BUFFER_BYTES: usize = 2 << 10;
-/// Bytes of requests in progress from one connection of a peer.
+/// The most bytes of requests in progress from one connection of a peer.
 const PEER_BYTES_MAX: usize = 64 << 20;
-/// Bytes of requests in progress from all clients together.
+/// The most bytes of requests in progress from all clients together.
 const CLIENT_BYTES_MAX: usize = 256 << 20;
 /// Largest header that a client may send: twice the limit of a request, so that a request slightly above it gets an
 /// error instead of a closed connection.
@@ -64,7 +64,7 @@ const CLIENT_HEADER_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 const SMALL_FRAME_BYTES: usize = 64 << 10;
 /// The most large frames of clients that may be arriving at one time.
 const LARGE_ARRIVING_MAX: usize = 128;
-/// Bytes of responses in progress to all clients together.
+/// The most bytes of responses in progress to all clients together.
 const CLIENT_RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// What a server does with a message.
@@ -83,7 +83,7 @@ pub trait Handler: Send + Sync + 'static {
         true
     }
 
-    /// Called when a node that has connected here rejects this process.
+    /// Called when a node that has connected here tells this process that it may never take part in the cluster.
     fn expelled(&self, _rejection: Rejection) {}
 
     /// `Err`: this start of this node may never take part (see [`AdmissionCheck`](super::AdmissionCheck)).
@@ -94,7 +94,9 @@ pub trait Handler: Send + Sync + 'static {
 
 /// A connection after its handshake.
 struct Accepted {
+    /// The two directions of the connection.
     wire: Wire,
+    /// What the caller has said about itself in the handshake.
     hello: Hello,
     /// The caller's certificate. `None`: this process uses no certificates.
     certificate: Option<PeerCertificate>,
@@ -102,6 +104,7 @@ struct Accepted {
 
 /// Accepts links until it is stopped.
 pub struct Server<H> {
+    /// The identity of this process.
     own: Identity,
     handler: Arc<H>,
     /// One permit for each connected client.
@@ -114,7 +117,7 @@ pub struct Server<H> {
     large_arriving: Arc<Semaphore>,
     /// The budget for the bytes of responses to all clients.
     client_response_bytes: Arc<Semaphore>,
-    /// Logs refused connections.
+    /// Logs refused connections, and only counts the repetitions of a reason.
     refused: Repeated,
     stop: CancellationToken,
     /// The tasks of all connections and requests.
@@ -151,11 +154,11 @@ impl<H: Handler> Server<H> {
         loop {
             match listener.accept().await {
                 Ok((wire, address)) => {
-                    let ended = handshakes.begin().await;
+                    let handshake_ended = handshakes.begin().await;
                     let server = self.clone();
                     self.tasks.spawn(async move {
                         let stop = server.stop.clone();
-                        stop.run_until_cancelled(server.run_connection(wire, address, ended)).await;
+                        stop.run_until_cancelled(server.run_connection(wire, address, handshake_ended)).await;
                     });
                 }
                 // Usually there are no file descriptors left: wait for other connections to end.
@@ -167,18 +170,20 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// The task of one connection. `handshake_ended` is cancelled here when the handshake ends. [`Handshakes`] cancels
-    /// it earlier to abort a handshake that takes too long.
+    /// The task of one connection: complete the handshake, and then serve the caller.
+    ///
+    /// The token `handshake_ended` works in both directions. This task cancels it to tell [`Handshakes`] that the
+    /// handshake has ended. [`Handshakes`] cancels it to abort a slow handshake while other connections wait.
     async fn run_connection(self: Arc<Self>, wire: Wire, address: SocketAddr, handshake_ended: CancellationToken) {
         let handshake = timeout(HANDSHAKE_TIME, self.shake_hands(wire));
         let unless_aborted = handshake_ended.run_until_cancelled(handshake).await;
         handshake_ended.cancel();
 
-        let Some(in_time) = unless_aborted else {
+        let Some(outcome) = unless_aborted else {
             tracing::debug!("disconnected {address}: no handshake yet, and other callers are waiting");
             return;
         };
-        match in_time {
+        match outcome {
             Ok(Ok(accepted)) => self.serve(accepted, address).await,
             // Usually a health probe.
             Ok(Err(e)) if e.kind() == ErrorKind::UnexpectedEof => {
@@ -215,10 +220,12 @@ impl<H: Handler> Server<H> {
     async fn serve(self: Arc<Self>, Accepted { wire, hello, certificate }: Accepted, address: SocketAddr) {
         let Wire { read, mut write } = wire;
         let Hello { node, start, purpose, .. } = hello;
+        // Without certificates, all callers have the certificate id 0, and no scope.
         let key = certificate.as_ref().map_or(0, PeerCertificate::id);
         let limit = certificate.as_ref().and_then(PeerCertificate::limit);
         let caller = Caller { address, node, start, purpose, key, limit };
 
+        // When this function returns, the token cancels the requests that are useless without the connection.
         let disconnected = CancellationToken::new();
         let _cancel_on_return = disconnected.clone().drop_guard();
 
@@ -228,11 +235,13 @@ impl<H: Handler> Server<H> {
             None => match self.clients.clone().try_acquire_owned() {
                 Ok(permit) => (self.client_bytes.clone(), Some(permit)),
                 Err(_) => {
+                    // Make idle clients disconnect, so that this client finds a place when it tries again.
                     self.crowded.notify_waiters();
                     return self.log_refusal(address, "too many clients are connected");
                 }
             },
         };
+
         let (queue, mut frames) = mpsc::channel(CALLS_MAX);
         let shared_budget = node.is_none().then(|| self.client_response_bytes.clone());
         let responses = Responses::new(queue, shared_budget);
@@ -253,8 +262,9 @@ impl<H: Handler> Server<H> {
     /// Read the requests of one connection, and start a task for each. Ends without an error if the caller closes the
     /// connection, or is a client that stays idle.
     ///
-    /// `unrecorded` is the caller's certificate, until its use is recorded in the ledger. `disconnected` is cancelled
-    /// when the connection has ended.
+    /// The ledger records which certificates are in use. `unrecorded` is the caller's certificate, until the first
+    /// request that counts as a use. `request_bytes` is the budget for this caller's requests. `disconnected` is
+    /// cancelled when the connection has ended.
     async fn read_requests(
         &self,
         read: impl AsyncRead + Unpin,
@@ -269,6 +279,7 @@ impl<H: Handler> Server<H> {
         let mut read = BufReader::with_capacity(buffer_bytes, read);
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
         loop {
+            // Wait for the next frame. Its *prelude* is its fixed first part, which gives the length of the rest.
             let prelude = tokio::select! {
                 biased;
                 prelude = frame::read_prelude(&mut read) => prelude?,
@@ -278,16 +289,20 @@ impl<H: Handler> Server<H> {
             let call_permit = permits(calls.clone(), 1).await?;
             let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
 
-            // Rejections and gossip belong to this crate, and do not reach the handler as messages.
+            // The calling node has rejected this node. That ends the connection.
             if frame.message.kind == KIND_REJECTED && is_peer {
-                return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
+                let report = |rejection| self.handler.expelled(rejection);
+                return Err(handshake::report_rejection(&frame.message.header, report));
             }
+
+            // This crate answers requests about the ledger of certificates itself, without the handler.
             let call = CallInProgress { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
             if frame.message.kind == KIND_LEDGER
                 && let Some(keys) = &self.own.keys
             {
                 let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
-                let respond = responses.clone().send(call, keys.ledger().bytes(), response);
+                let expected_bytes = keys.ledger().bytes();
+                let respond = responses.clone().send(call, expected_bytes, response);
                 self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
                 continue;
             }
@@ -302,8 +317,8 @@ impl<H: Handler> Server<H> {
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             self.spawn_request(caller, call, frame.message, &responses, &disconnected);
             if is_large {
-                // tokio runs the newest task first. Let this task begin before the next one is spawned, so that the
-                // parts of a large file begin in their order.
+                // The writes of a large file should begin in the order in which they have arrived, but tokio runs the
+                // newest task first. So let the task of this request begin before the next one is spawned.
                 tokio::task::yield_now().await;
             }
         }
@@ -319,7 +334,7 @@ impl<H: Handler> Server<H> {
         disconnected: &CancellationToken,
     ) {
         let expected_bytes = self.handler.answer_bytes(&request);
-        // A node may have been rejected since its handshake.
+        // A peer was admitted in its handshake, but may have been rejected since. So each request checks again.
         let admitted = match caller.node {
             Some(node) => self.handler.admit(node, &caller.start),
             None => Ok(()),
@@ -339,8 +354,7 @@ impl<H: Handler> Server<H> {
     }
 
     /// Read the rest of a frame, and count its bytes against `request_bytes`: the budget of one peer, or that of all
-    /// clients. The bytes of a client are counted after they have arrived. Otherwise many clients that begin frames and
-    /// do not end them could use up the whole budget; now they can only delay other large frames.
+    /// clients.
     async fn read_request(
         &self,
         read: &mut (impl AsyncRead + Unpin),
@@ -349,22 +363,26 @@ impl<H: Handler> Server<H> {
         request_bytes: &Arc<Semaphore>,
     ) -> Result<(Frame, OwnedSemaphorePermit)> {
         let bytes = prelude.bytes();
+        // The frame of a peer is counted before it is read, and so before it takes any memory.
         if caller.node.is_some() {
             let permit = permits(request_bytes.clone(), bytes).await?;
             return Ok((prelude.read_rest(read).await?, permit));
         }
 
+        // The frame of a client is counted after it has arrived. Otherwise clients that begin frames and never end them
+        // could use up the budget of all clients. To bound the memory meanwhile, only a limited number of large frames
+        // may be arriving. So unfinished frames can delay other large frames, but no small ones.
         let prelude = prelude.within(CLIENT_HEADER_BYTES_MAX, BODY_BYTES_MAX)?;
-        let _arriving =
-            if bytes > SMALL_FRAME_BYTES { Some(permits(self.large_arriving.clone(), 1).await?) } else { None };
+        let is_large = bytes > SMALL_FRAME_BYTES;
+        let _arriving = if is_large { Some(permits(self.large_arriving.clone(), 1).await?) } else { None };
         let frame = prelude.read_rest(read).await?;
         let permit = permits(request_bytes.clone(), bytes).await?;
         Ok((frame, permit))
     }
 
-    /// Returns when a client that sends no request from now on should be disconnected: after [`CLIENT_IDLE`], or after
-    /// [`CLIENT_IDLE_CROWDED`] if another client is refused while this one has no call in progress. `calls` is the
-    /// budget for the calls of this client's connection.
+    /// Returns when a client that sends no request from now on should be disconnected. That is after [`CLIENT_IDLE`] at
+    /// the latest. Once [`CLIENT_IDLE_CROWDED`] has passed, it is also when another client is refused for lack of a
+    /// place, unless this client still has a call in progress. `calls` is the budget for the calls of this client.
     async fn idle_timeout(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
@@ -381,8 +399,9 @@ impl<H: Handler> Server<H> {
 /// Limits the number of handshakes in progress.
 ///
 /// At [`HANDSHAKES_MAX`], the next connection waits for the oldest handshake, and aborts that handshake when it is
-/// older than [`HANDSHAKE_TIME_CROWDED`]. Real callers send their hello at once. So silent connections cannot keep them
-/// out, and after a power failure, when all callers connect at the same time, none of them is disconnected.
+/// older than [`HANDSHAKE_TIME_CROWDED`]. So connections that stay silent cannot keep real callers out. A real caller
+/// begins its handshake at once, and ends it within that time. So even after a power failure, when all callers connect
+/// at the same time, they only wait, and none is disconnected.
 #[derive(Default)]
 struct Handshakes {
     /// Oldest first. Handshakes that have ended are removed only when the queue is full.

@@ -1,12 +1,12 @@
 //! Encryption: TLS 1.3 on a connection, in which both ends prove that they belong to the cluster.
 //!
 //! The caller accepts any node with a certificate of the cluster's CA, whatever its address is. The server accepts any
-//! certificate of that CA, and learns from it whether the caller is a node or a client; the handshake that follows
-//! decides what the caller may do. Neither end accepts a revoked certificate.
+//! certificate of that CA, and learns from it whether the caller is a node or a client. After TLS, keelfs's own
+//! handshake (`handshake.rs`) decides what the caller may do. Neither end accepts a revoked certificate.
 //!
 //! A process without a certificate does not use TLS. If only one end has a certificate, the connection fails with an
 //! error that says so. For example, a mount without one sends a plain frame to a node that has one. The node recognises
-//! the first two bytes, and responds with a plain refusal that tells the user what to do.
+//! the frame by its first two bytes, and responds with a plain refusal that tells the user what to do.
 
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, PeerCertificate, Role};
@@ -30,12 +30,14 @@ const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client
 
 /// The caller's end of the TLS handshake. Returns the encrypted connection, and the server's certificate.
 pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
+    // Every node's certificate has the same name, which stands for the role.
     let name = Role::Node.server_name();
     let stream = TlsConnector::from(keys.client_config()).connect(name, join(read, write)).await.map_err(described)?;
 
     let (_, session) = stream.get_ref();
     match keys.peer_certificate(session.peer_certificates()) {
         Some(certificate) if !certificate.is_revoked() => Ok((into_wire(stream), certificate)),
+        // TLS has verified the role, so only a revocation remains. "This node" in the message is the server.
         _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
@@ -54,6 +56,7 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
         Ok(stream) => {
             let (_, session) = stream.get_ref();
             match keys.peer_certificate(session.peer_certificates()) {
+                // TLS has checked the signature and the dates, but knows neither revocations nor roles.
                 Some(certificate) if certificate.is_revoked() => {
                     Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await)
                 }
@@ -62,6 +65,7 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
             }
         }
         Err((why, mut plain)) => {
+            // TLS has sent an alert with the reason. Give the caller time to read it.
             linger(&mut plain).await;
             Err(described(why))
         }
@@ -70,6 +74,7 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
 
 /// Send a refusal with this reason to the caller. Returns the error for the server's own end.
 async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Error {
+    // The refusal takes the place of the response in keelfs's own handshake, whose call number is 0.
     let frame = Frame { direction: Direction::Response, call: 0, message: Message::refused(why) };
     let send = async {
         stream.write_all(&frame.head()).await?;
@@ -82,14 +87,14 @@ async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> E
     refused(why.into())
 }
 
-/// Read and drop what the caller still sends, so that it can read the response. Closing a socket with unread bytes
-/// resets the connection, and the caller may lose what was sent to it.
+/// Read and drop what the caller still sends, for at most [`LINGER_TIME`]. Closing a socket with unread bytes resets
+/// the connection, and the caller might then lose the reason that was just sent to it.
 pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }
 
-/// Wait until the certificate of the other end is no longer accepted, and return the reason. Without a certificate,
-/// this never returns.
+/// Wait until the certificate of the other end is no longer accepted, for example because it was revoked or has
+/// expired, and return the reason. Without a certificate, this never returns.
 pub(super) async fn no_longer_accepted(certificate: Option<PeerCertificate>) -> String {
     match certificate {
         Some(certificate) => certificate.wait_until_invalid().await,
@@ -106,7 +111,8 @@ fn into_wire(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wi
 pub(super) fn described(error: Error) -> Error {
     let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) else { return error };
     match DateError::of(why) {
-        // The typed error lets the caller tell that waiting may help.
+        // A wrong clock may be corrected soon. The error keeps its type, so that the caller can tell that waiting may
+        // help.
         Some(date_error) => Error::new(ErrorKind::PermissionDenied, date_error),
         None => refused(describe(why)),
     }

@@ -12,8 +12,8 @@ pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `kee
 /// How a node's reason begins if it refuses a revoked certificate.
 pub(super) const REVOKED: &str = "the caller's key was revoked";
 
-/// Whether a node has refused this process because its certificate is revoked. Released nodes send their reason only as
-/// text.
+/// Whether `why`, the reason of a refused handshake, says that the certificate of this process is revoked. Nodes send
+/// their reason only as text, so the words are all there is to test.
 pub fn is_revocation(why: &str) -> bool {
     why.contains(REVOKED)
 }
@@ -76,13 +76,13 @@ pub(super) fn describe(error: &TlsError) -> String {
     }
 }
 
-/// A released name; see [`DateError`].
+/// Whether this is the text of any [`DateError`]. Kept for programs that use the library; keelfs itself tests the type.
 #[doc(hidden)]
 pub fn depends_on_clock(why: &str) -> bool {
     why.contains("by the clock of")
 }
 
-/// A released name; see [`DateError::Expired`].
+/// Whether this is the text of [`DateError::Expired`]. Kept for programs that use the library too.
 #[doc(hidden)]
 pub fn has_expired(why: &str) -> bool {
     why.contains("has expired, by the clock of this machine")

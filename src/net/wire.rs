@@ -16,10 +16,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// An idle connection is probed after this time, and then at this interval, until [`UNACKNOWLEDGED_MAX`] is over.
+/// TCP sends a keepalive probe when a connection has been idle for this time.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
+/// An unanswered probe is repeated at this interval, until the connection counts as lost.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// Connections that wait to be accepted. The kernel reduces this to its own limit.
+/// The most connections that may wait to be accepted. The kernel reduces this to its own limit.
 const BACKLOG: u32 = 4096;
 
 /// The two directions of a connection.
@@ -48,8 +49,11 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
     DIALER.set(Some(dialer));
 }
 
-/// Open a connection, through the dialer of this thread if it has one. The purpose decides how long sent bytes may stay
-/// unacknowledged before the connection counts as lost.
+/// Open a connection, through the dialer of this thread if it has one.
+///
+/// A TCP connection counts as lost when sent bytes stay unacknowledged for too long. That time is shorter for votes and
+/// heartbeats ([`Purpose::Control`]): a leader that can send but not receive must stop sending soon, so that another
+/// node can be elected.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {
@@ -63,8 +67,10 @@ pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, 
 pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener> {
     if with_ipv6 && address.ip() == Ipv4Addr::UNSPECIFIED {
         match listen_with_both_protocols(address.port()) {
-            Err(why) if why.kind() != ErrorKind::AddrInUse => tracing::debug!("cannot listen with IPv6: {why}"),
-            listener => return listener,
+            Ok(listener) => return Ok(listener),
+            Err(why) if why.kind() == ErrorKind::AddrInUse => return Err(why),
+            // Fall back to IPv4 alone.
+            Err(why) => tracing::debug!("cannot listen with IPv6: {why}"),
         }
     }
     TcpListener::bind(address).await
@@ -82,9 +88,10 @@ impl Listener for TcpListener {
     async fn accept(&self) -> Result<(Wire, SocketAddr)> {
         loop {
             let (stream, address) = TcpListener::accept(self).await?;
-            // This fails if the caller has already disconnected, which is no error of the listener.
+            // `configure` fails if the caller has already disconnected. That is no error of the listener, so wait for
+            // the next caller.
             if let Ok(wire) = configure(stream, UNACKNOWLEDGED_MAX) {
-                // A socket for both protocols reports an IPv4 caller as `::ffff:a.b.c.d`.
+                // A socket for both protocols reports an IPv4 caller as `::ffff:a.b.c.d`. Return the plain `a.b.c.d`.
                 return Ok((wire, (address.ip().to_canonical(), address.port()).into()));
             }
         }

@@ -1,11 +1,14 @@
-//! The writing side of a link: one future that writes the queued frames, and that two parties may poll.
+//! The writing side of a link, which is the calling end of a connection.
 //!
-//! Normally the link's task polls that future. But a mount makes its requests on the threads that read from the kernel,
-//! and waking another thread to write a request takes longer than the node needs to answer it. So a caller that has
-//! just queued a frame may poll the future itself, and so write the frame on its own thread.
+//! Callers put their requests into a queue, as frames. One future takes the frames from that queue, and writes them to
+//! the socket. Normally a background task, the *link's task*, polls that future. But a mount makes its requests on the
+//! threads that read from the kernel, and waking another thread to write a request takes longer than the node needs to
+//! answer it. So a caller that has just queued a frame may poll the future itself, and so write the frame on its own
+//! thread ([`Writer::write_now`]).
 //!
-//! The socket and the queue wake whoever polled last. So a caller's last poll uses the waker of the link's task, which
-//! then continues if the socket was full.
+//! When the socket has space again, or the queue gets a frame, only the waker of the latest poll is woken. A caller
+//! does not come back to poll again. So its last poll passes the waker of the link's task, and that task does any later
+//! work.
 
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use parking_lot::Mutex;
@@ -19,9 +22,10 @@ pub(super) struct Writer {
 }
 
 struct WriterState {
-    /// Writes the queued frames, and returns why it has ended. `Gone` after the writer was closed.
+    /// The future that writes the queued frames, and returns why it has ended. Whoever polls it to its end leaves that
+    /// result here, for the link's task. `Gone` after the result was taken, or the writer was closed.
     writing: MaybeDone<BoxFuture<'static, String>>,
-    /// Wakes the link's task.
+    /// Wakes the link's task. It does nothing until that task has first polled.
     task: Waker,
 }
 
@@ -46,28 +50,28 @@ impl Writer {
         .await
     }
 
-    /// Call `queue`, which queues a frame, and write as much as the connection takes without waiting. The link's task
-    /// writes the rest.
-    pub(super) fn write_now(&self, queue: impl FnOnce()) {
+    /// Call `queue_frame`, and write as much as the connection takes without waiting. The link's task writes the rest.
+    pub(super) fn write_now(&self, queue_frame: impl FnOnce()) {
         let Some(mut state) = self.state.try_lock() else {
-            // Another thread is polling. The frame takes the usual way through the queue.
-            queue();
+            // Another thread is polling. Only queue the frame: that thread or the link's task will write it.
+            queue_frame();
             return;
         };
 
-        // Register a waker that does nothing, so that the new frame does not wake the link's task.
+        // Queuing the frame must not wake the link's task. So first poll with a waker that does nothing.
         let _ = state.poll(Waker::noop());
-        queue();
+        queue_frame();
 
         // Write the frame, and register the task's waker again.
         let task = state.task.clone();
         let has_ended = state.poll(&task).is_ready();
         if has_ended {
+            // Only the link's task takes the result, and ends the connection.
             task.wake();
         }
     }
 
-    /// Close the queue and this direction of the connection.
+    /// Drop the writing future, which owns the queue and the writing half of the connection, and so close both.
     pub(super) fn close(&self) {
         self.state.lock().writing = MaybeDone::Gone;
     }
@@ -77,6 +81,7 @@ impl WriterState {
     /// Write what can be written now. `Ready`: the writing has ended.
     fn poll(&mut self, waker: &Waker) -> Poll<()> {
         match &mut self.writing {
+            // Polling `Gone` would panic.
             MaybeDone::Gone => Poll::Pending,
             writing => Pin::new(writing).poll(&mut Context::from_waker(waker)),
         }

@@ -4,7 +4,8 @@
 //! example, [`issue`] generates a private key for a new node, and signs a certificate for it. It writes both to a new
 //! certificate directory, with copies of `ca.pem` and `revoked.pem`. That directory is all that the node needs.
 //!
-//! A new certificate or revocation list is tried before it is written, because `ca-key.pem` may not belong to `ca.pem`.
+//! `ca-key.pem` may not belong to `ca.pem`, and nobody would then accept what it signs. So a new certificate or
+//! revocation list is verified against `ca.pem` before it is written.
 
 use super::Keys;
 use super::certificate::{Limit, Role, SCOPED_NAME, Serial, Subject};
@@ -35,6 +36,7 @@ pub const CERTIFICATE_TIME: Duration = Duration::from_secs(3652 * 24 * 3600);
 /// The directory of a CA, opened to sign something.
 struct Authority {
     directory: PathBuf,
+    /// The parsed `ca.pem`, which checks certificates.
     trust: Arc<Trust>,
     /// Contents of `revoked.pem`. `None`: nothing was revoked.
     revoked: Option<Vec<u8>>,
@@ -55,18 +57,20 @@ impl Authority {
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// A ledger with the revocations in `revoked.pem`. Fails if that list is damaged, because a new list would then
-    /// lack its revocations.
+    /// A ledger with the revocations in `revoked.pem`. Fails if that file is damaged. Otherwise the next revocation
+    /// would replace it with a list that lacks the earlier revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
         Ok(Ledger::new(self.trust.clone(), lists))
     }
 
-    /// The holders of the certificates in this file: at least one. Fails if this CA has not signed them all.
+    /// What the certificates in this file say about their *holders*, the nodes or clients for which they were made. The
+    /// result is never empty. Fails if this CA has not signed them all.
     fn holders(&self, path: &Path) -> Result<Vec<Subject>> {
         let all = certificates("the file", &read(path, Secret::No)?)?;
-        // A holder's certificate may be followed by those of its issuers. They name no role, and belong to its chain.
+        // A holder's certificate may be followed by those of its issuers, which together form its chain. An issuer's
+        // certificate names no role, so each certificate with a role begins a new chain.
         let chains = all.chunk_by(|_, next| Subject::of(next).is_none());
         chains.map(|chain| self.holder(chain)).collect()
     }
@@ -82,7 +86,7 @@ impl Authority {
         let now = SystemTime::now();
         let list = CertificateRevocationListParams {
             this_update: now.into(),
-            // The format demands a time; nobody checks it.
+            // The format demands a time for the next list, but keelfs never checks it.
             next_update: (now + CERTIFICATE_TIME).into(),
             crl_number: UnixTime::now().as_secs().into(),
             issuing_distribution_point: None,
@@ -131,7 +135,7 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
         revoked: authority.revoked,
     };
 
-    // Try the files before they are written: `ca-key.pem` may not belong to `ca.pem`.
+    // Load the files as their user will, before they are written: `ca-key.pem` may not belong to `ca.pem`.
     Keys::new(directory, &texts)
         .map_err(|why| failed("create a certificate with the CA in", authority_directory, &why))?;
 
@@ -161,13 +165,15 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
     revoke_serials(authority_directory, &serials, &authority.ledger()?)
 }
 
-/// Like [`revoke`], for the certificates with these serial numbers. The list also gets the revocations in `known` that
-/// another copy of this CA has signed.
+/// Like [`revoke`], for the certificates with these serial numbers. The CA's directory may have copies on other
+/// machines, which have signed further revocations. The new list also gets those that the ledger `known` has.
 pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Ledger) -> Result<(PathBuf, usize)> {
     // Without the lock, two revocations could read the same list, and the later one would undo the other.
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
 
+    // Begin with the new revocations, and add the earlier ones of this CA. So a certificate that was revoked before
+    // keeps its earlier date.
     let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
     for list in known.lists.iter().chain(&authority.ledger()?.lists) {
         if authority.trust.authorities.contains(&list.signer) {
@@ -181,7 +187,7 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Le
         return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", path.display()));
     }
 
-    // Try the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
+    // Verify the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
     SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities).map_err(|_| {
         failed("revoke certificates with", authority_directory, &"ca-key.pem does not belong to ca.pem")
     })?;
@@ -194,7 +200,8 @@ pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
     Authority::open(authority_directory)?.ledger()
 }
 
-/// The entry of the ledger that gives a name to the certificate in this file. For `is_tracked`, see [`Invitation`].
+/// The entry of the ledger that gives a name to the certificate in this file. `is_tracked`: the nodes have recorded the
+/// uses of certificates ever since this one was created.
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))
@@ -203,6 +210,7 @@ pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Res
 /// What a certificate allows.
 pub struct Issued {
     pub role: Role,
+    /// The scope of a scoped certificate. `None`: the certificate allows everything.
     pub limit: Option<Arc<Limit>>,
     pub is_revoked: bool,
 }
@@ -218,8 +226,9 @@ pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> 
 
 /// Generate a key pair on the curve P-256.
 ///
-/// Decision: not the stronger P-384, which rcgen prefers. Its signatures are so slow in ring that handshakes time out
-/// on busy nodes. The key exchange, which protects recorded traffic, is left to rustls.
+/// Decision: not the stronger P-384, which the library rcgen prefers. The library ring computes its signatures so
+/// slowly that handshakes time out on busy nodes. This key only signs. Recorded traffic is protected by the key
+/// exchange, for which rustls chooses its own algorithm.
 fn generate_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
@@ -228,13 +237,14 @@ fn generate_key() -> Result<KeyPair> {
 /// The parameters of a CA's certificate. All CAs have the same name; their keys tell them apart.
 fn authority_params() -> CertificateParams {
     let mut params = base_params("keelfs cluster authority", CERTIFICATE_TIME * 3);
+    // The constraint 0 forbids intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-/// The parameters of the certificate of a node or a client. `dns_name` stands for the role, or marks a scoped
-/// certificate.
+/// The parameters of the certificate of a node or a client. The certificate states its role by `dns_name`, such as
+/// `node.keelfs`. A scoped certificate has a special name instead, and its `limit` as a URI.
 fn holder_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
     let mut params = base_params(&format!("keelfs {role}"), CERTIFICATE_TIME);
     let ascii = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));

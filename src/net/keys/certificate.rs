@@ -1,11 +1,11 @@
-//! What a certificate says about its holder.
+//! What a certificate says about its *holder*, the node or client that uses it.
 //!
-//! The role is a DNS name in the certificate: `node.keelfs` or `client.keelfs`. A scoped certificate has the name
-//! `limited.keelfs` instead, and its [`Limit`] as a URI, which other programs can show. For example,
-//! `keelfs:read:/team-a` lets a client read the directory `/team-a`, and nothing else.
+//! The holder's [`Role`] is a DNS name in the certificate: `node.keelfs` or `client.keelfs`. A scoped certificate has
+//! the name `limited.keelfs` instead. Its scope, the [`Limit`], is a URI in the certificate, so that other programs can
+//! show it. For example, `keelfs:read:/team-a` lets a client read the directory `/team-a`, and nothing else.
 //!
-//! Decision: a scoped certificate names neither of the two roles. Nodes of earlier releases know only these, so they
-//! refuse it instead of ignoring its limit.
+//! Decision: a scoped certificate does not also have the name `client.keelfs`. Nodes of earlier releases know nothing
+//! of limits, and would give its holder the whole tree. Without a name that they know, they refuse the certificate.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -74,8 +74,9 @@ impl Limit {
         let read_only = uri.starts_with(READ);
         let encoded = uri.strip_prefix(if read_only { READ } else { WRITE })?;
 
-        // The decoder would keep a `%` that no two hex digits follow, so that is checked here.
-        if !encoded.split('%').skip(1).all(begins_with_two_hex_digits) {
+        // Each `%` must be followed by two hex digits. The decoder does not check that, and would keep a stray `%`.
+        let mut after_percent_signs = encoded.split('%').skip(1);
+        if !after_percent_signs.all(begins_with_two_hex_digits) {
             return None;
         }
         let path: Vec<u8> = percent_decode_str(encoded).collect();
@@ -87,8 +88,8 @@ fn begins_with_two_hex_digits(text: &str) -> bool {
     text.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The serial number of a certificate, as DER encodes it. It is a hash of the certificate's key, so no two CAs use the
-/// same number.
+/// The serial number of a certificate, as the bytes that the certificate contains. It is a hash of the certificate's
+/// key, so two certificates have different numbers even if different CAs have made them.
 pub type Serial = Vec<u8>;
 
 /// The holder of a certificate.
@@ -101,7 +102,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// `None`: the certificate names no role, or a limit that this release does not know.
+    /// Read the holder from a certificate, without checking its signature. `None`: the certificate cannot be parsed,
+    /// names no role, or has a limit that this release does not know.
     pub(super) fn of(certificate: &CertificateDer) -> Option<Subject> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let is_named = |name: &ServerName| certificate.verify_is_valid_for_subject_name(name).is_ok();

@@ -14,10 +14,15 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+/// The certificates of the trusted CAs.
 pub(super) const AUTHORITY: &str = "ca.pem";
+/// The private key of the CA. Only the CA's own directory has it.
 pub(super) const AUTHORITY_KEY: &str = "ca-key.pem";
+/// The certificate of a node or a client.
 pub(super) const CERTIFICATE: &str = "cert.pem";
+/// The private key of that certificate.
 pub(super) const KEY: &str = "key.pem";
+/// The list of the certificates that the CA has revoked.
 pub(super) const REVOKED: &str = "revoked.pem";
 
 /// At most this many bytes of each file are read.
@@ -87,7 +92,8 @@ impl KeyTexts {
 /// The contents of `revoked.pem`. `None`: there is none, so nothing was revoked.
 pub(super) fn read_revoked(directory: &Path) -> Result<Option<Vec<u8>>> {
     let path = directory.join(REVOKED);
-    // A dangling symbolic link is an error, and does not count as a missing file.
+    // `symlink_metadata` does not follow links. So a dangling link is an error, and does not pass for "nothing
+    // revoked".
     match path.symlink_metadata() {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
         _ => read(&path, Secret::No).map(Some),
@@ -101,7 +107,7 @@ pub(super) enum Secret {
     No,
 }
 
-/// The [normalized] text of a file.
+/// The text of a file, without what editors add (see [`normalized`]).
 pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
     if secret == Secret::Yes {
@@ -160,7 +166,8 @@ fn decode_utf16(file: &[u8], from_bytes: fn([u8; 2]) -> u16) -> String {
 /// An error if other users have access to this file. A private key proves nothing if they could have read it.
 fn check_private(file: &File, path: &Path) -> Result<()> {
     let mode = file.metadata().map_err(|why| failed("read", path, &why))?.permissions().mode() & 0o7777;
-    if mode & 0o077 == 0 {
+    let access_of_group_and_others = mode & 0o077;
+    if access_of_group_and_others == 0 {
         return Ok(());
     }
     let path = path.display();
@@ -193,7 +200,8 @@ pub(super) fn write_new(directory: &Path, files: &[NewFile]) -> Result<()> {
         write_durably(path, file).map_err(|why| failed("write", path, &why))?;
     }
 
-    // An error is ignored: if the directory existed already, this user may have no access to its parent.
+    // Make the directory's own name durable, by a sync of its parent. An error is ignored: if the directory existed
+    // already, this user may have no access to the parent.
     let _ = durable::sync_name(directory);
     Ok(())
 }

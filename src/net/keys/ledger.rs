@@ -4,11 +4,13 @@
 //! certificate a name. When the laptop works with a node, that node adds an [`Entry::Use`]. If the laptop is stolen,
 //! the operator revokes the certificate by its name, which adds a signed list with its serial number.
 //!
-//! The ledger is a set that only grows, so its copies merge in any order. Decision: it is not in the Raft log. A node
-//! needs it before its first connection, and a stolen certificate must be refused also while there is no majority.
+//! Each machine has a copy of the ledger. The ledger is a set that only grows, so the copies merge in any order.
+//! Decision: the ledger is not in the Raft log. A node needs it before its first connection, and a stolen certificate
+//! must be refused also while there is no majority.
 //!
-//! A revocation counts only with the signature of a trusted CA. So the thief of a node cannot lock the other machines
-//! out. Entries leave the ledger only together with the CA that has signed them.
+//! A revocation counts only with the signature of a trusted CA. So the thief of a node, who lacks the CA's key, cannot
+//! lock the other machines out. A signed entry is dropped only when the machine no longer trusts the CA that has signed
+//! it.
 
 use super::certificate::{Serial, Subject};
 use super::revoked::SignedList;
@@ -20,7 +22,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The most bytes of all invitations together, which is enough for about 4,000. The uses have the same limit.
+/// The most bytes of all invitations together, which is enough for about 4,000. The records of uses have a separate
+/// limit of the same size.
 const KIND_BYTES_MAX: usize = 2 << 20;
 /// The longest name of an invitation, and the longest address of a node.
 const NAME_BYTES_MAX: usize = 300;
@@ -53,6 +56,7 @@ pub struct Invitation {
 #[derive(Clone, Debug)]
 pub struct Invited {
     pub invitation: Invitation,
+    /// The role, the scope and the serial number in the certificate.
     pub holder: Subject,
     pub expires: SystemTime,
 }
@@ -82,7 +86,7 @@ pub enum BadEntry {
 pub struct Ledger {
     /// The CAs whose signatures count.
     pub(super) trust: Arc<Trust>,
-    /// The revocation lists. No list is contained in another one of the same CA.
+    /// The revocation lists. A list is left out if another list of the same CA has all its revocations.
     pub(super) lists: Vec<SignedList>,
     invited: BTreeMap<Serial, Invited>,
     /// The size of `invited`, for its limit.
@@ -112,6 +116,7 @@ impl Ledger {
     /// Add an entry. Returns whether it is new.
     pub fn add(&mut self, entry: Entry) -> Result<bool, BadEntry> {
         match entry {
+            // A known list needs no second check of its signature.
             Entry::Revocations(der) if self.lists.iter().any(|list| list.der == der) => Ok(false),
             Entry::Revocations(der) => {
                 let list = SignedList::verify(der, &self.trust.authorities).map_err(|_| BadEntry::Untrusted)?;
@@ -132,7 +137,8 @@ impl Ledger {
         true
     }
 
-    /// The first name of a certificate stays. Otherwise its holder could rename it, and escape a revocation by name.
+    /// Add an invitation, and return whether it is new. A certificate keeps the name of its first invitation. Otherwise
+    /// its holder could rename it, and escape a revocation by name.
     fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
         let certificate = CertificateDer::from(&invitation.certificate[..]);
         let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
@@ -149,6 +155,7 @@ impl Ledger {
         Ok(true)
     }
 
+    /// Add the record of a use, and return whether it is new.
     fn add_use(&mut self, serial: Serial, node: String) -> Result<bool, BadEntry> {
         if self.uses_of(&serial).any(|known| known == node) {
             return Ok(false);
@@ -172,9 +179,11 @@ impl Ledger {
         self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
     }
 
-    /// A hash of this part of the ledger. Two ledgers have the same digest if neither can learn anything from the
-    /// other. So it covers the single revocations, and not the lists in which they have arrived.
+    /// A hash of this part of the ledger. Two ledgers must have the same digest if they know the same facts. The same
+    /// revocations may have arrived in different lists, so the digest covers each revocation, and not the lists.
     pub(crate) fn digest(&self, part: LedgerPart) -> u64 {
+        // The hashes of the facts are combined by XOR, so their order does not matter. The set removes duplicates,
+        // which would cancel out.
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();
         for list in &self.lists {
@@ -201,6 +210,7 @@ impl Ledger {
 
     /// The `node` of each recorded use of this certificate.
     fn uses_of(&self, serial: &Serial) -> impl Iterator<Item = &str> {
+        // The uses are sorted by certificate, and the empty text sorts first.
         let uses = self.uses.range((serial.clone(), String::new())..);
         uses.take_while(move |(used, _)| used == serial).map(|(_, node)| node.as_str())
     }

@@ -1,8 +1,9 @@
 //! Certificates: how a process proves that it belongs to a cluster, and in which role.
 //!
 //! Each cluster has its own certificate authority (CA), and every certificate that the CA has signed belongs to this
-//! cluster, until the CA revokes it. A certificate names a [`Role`], and a scoped certificate also a [`Limit`]. It
-//! names no address, because nodes move, and no node id, because the cluster assigns that later.
+//! cluster, until the CA revokes it. A certificate names a [`Role`], node or client. A scoped certificate also names a
+//! [`Limit`]: its directory, and whether it may only read. A certificate names no address, because nodes move, and no
+//! node id, because the cluster assigns that later.
 //!
 //! A process loads its [`Keys`] from a certificate directory with these files:
 //!
@@ -16,8 +17,9 @@
 //! ```
 //!
 //! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. They also end connections that
-//! exist already. For example, a node learns that the certificate of a connected mount is revoked. [`Keys::learn`]
-//! wakes all connections, each checks the certificate of its other end again, and the mount's connection closes.
+//! exist already. For example, a node gets the revocation of a connected mount's certificate. [`Keys::learn`] adds it
+//! to the ledger, and wakes all connections. Each connection checks the certificate of its other end again, and the
+//! mount's connection closes.
 //!
 //! Deliberately absent: a revocation service that each connection asks, because each connection would depend on it.
 
@@ -74,7 +76,8 @@ pub const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
 pub struct Keys {
     /// The certificate directory from which they were read.
     directory: Arc<Path>,
-    /// Connections subscribe to this channel. They are notified of each reload, and of new revocations.
+    /// The current certificate, CAs and ledger. Connections subscribe to this channel, and are notified of each reload
+    /// and of new revocations.
     loaded: watch::Sender<LoadedKeys>,
     /// Where the ledger is saved.
     ledger_file: Arc<Mutex<LedgerFile>>,
@@ -90,27 +93,29 @@ struct LoadedKeys {
     /// The last second in which that certificate is valid.
     expires: SystemTime,
     ledger: Arc<Ledger>,
-    /// The last reload has refused the files, so these are still the previous keys.
+    /// The last reload has found unusable files, so the other fields still come from the previous files.
     reload_failed: bool,
     client_config: Arc<ClientConfig>,
     server_config: Arc<ServerConfig>,
 }
 
-/// Which certificates a process accepts, to compare it with other processes: the number and a hash of its CAs, and of
-/// its revocations. The hashes have 48 bits, so that a metric holds them exactly.
+/// A summary of the certificates that a process accepts, by which monitoring finds processes that disagree. It has the
+/// number and a hash of the trusted CAs, and the same for the revocations. The hashes have 48 bits, so that the
+/// floating-point value of a metric holds them exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     pub authorities: u64,
     pub authorities_hash: u64,
     pub revoked: u64,
     pub revoked_hash: u64,
-    /// The last reload has refused the files.
+    /// The last reload has found unusable files.
     pub reload_failed: bool,
 }
 
 /// The verified certificate of the other end of a connection, which may be a node or a client.
 #[derive(Clone)]
 pub(super) struct PeerCertificate {
+    /// The role, the scope and the serial number in the certificate.
     holder: Subject,
     /// The certificate, followed by those of its issuers if the other end has sent any.
     chain: Arc<[CertificateDer<'static>]>,
@@ -140,8 +145,8 @@ impl Keys {
         let keys = Keys::new(&absolute, &texts)
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
-        keys.learn_all(store::read(directory)?);
-        // Everything in the ledger comes from the directory, so nothing needs to be saved yet.
+        keys.merge_into_ledger(store::read(directory)?);
+        // Everything in the ledger comes from the directory, so mark the ledger as saved.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
@@ -168,14 +173,15 @@ impl Keys {
             ));
         }
 
-        // The ledger is carried over under the channel's lock, so that no entry that arrives meanwhile is lost.
+        // Copy the entries of the old ledger into the new keys, and then switch to these. Both steps happen under the
+        // channel's lock, so that no entry that arrives in between is lost.
         self.loaded.send_modify(|loaded| {
-            reread.learn_all(loaded.ledger.entries(LedgerPart::All));
+            reread.merge_into_ledger(loaded.ledger.entries(LedgerPart::All));
             *loaded = reread.loaded.borrow().clone();
         });
 
-        // If the new list revokes our own certificate, it takes effect anyway: the other certificates in it may be
-        // stolen.
+        // The new files may revoke our own certificate. The reload still succeeds, because they may also revoke stolen
+        // certificates, and those revocations must take effect.
         if let Err(why) = self.check_not_revoked() {
             tracing::error!("{why}");
         }
@@ -209,6 +215,7 @@ impl Keys {
             server_config: Arc::new(server.map_err(mismatch)?),
         };
 
+        // The digest 0 is that of an empty ledger: nothing has been saved yet.
         let ledger_file = LedgerFile { directory: directory.into(), part: LedgerPart::Revocations, saved_digest: 0 };
         Ok(Keys {
             directory: directory.into(),
@@ -276,17 +283,18 @@ impl Keys {
         is_new.map(drop)
     }
 
-    /// Merge the entries of another ledger. Bad entries are left out: for example, the other machine may trust other
-    /// CAs.
-    pub(super) fn learn_all(&self, entries: Vec<Entry>) {
+    /// Add the entries of another ledger to the ledger in memory. Bad entries are left out: for example, the other
+    /// machine may trust other CAs.
+    pub(super) fn merge_into_ledger(&self, entries: Vec<Entry>) {
         for entry in entries {
             let _ = self.learn(entry);
         }
     }
 
-    /// Read the ledger in a node's data directory, and save it there from now on. The caller has locked the directory.
+    /// For a node: add the ledger in its data directory `data` to the one in memory, and from now on save the whole
+    /// ledger there. The caller has locked that directory. Fails if the ledger revokes the node's own certificate.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
-        self.learn_all(store::read(data)?);
+        self.merge_into_ledger(store::read(data)?);
         *self.ledger_file.lock() = LedgerFile { directory: data.into(), part: LedgerPart::All, saved_digest: 0 };
         self.check_not_revoked()
     }
@@ -304,7 +312,8 @@ impl Keys {
 
     /// Write the ledger to its file. Blocks until the file is durable.
     fn write_ledger(&self, file: &LedgerFile) -> Result<()> {
-        // The ledger is read under the lock, so an older one never replaces a newer one.
+        // Two saves may run at once. Each reads the ledger under this lock, so an older ledger never replaces a newer
+        // one.
         let _saving = self.saving.lock();
         let ledger = self.ledger();
         file.write(&ledger)?;
@@ -349,7 +358,8 @@ impl PeerCertificate {
 
     /// Record in the ledger, in memory, that this certificate was used.
     pub(super) fn record_use(&self) {
-        // A full ledger must not keep anybody out.
+        // An error is ignored, because a full ledger must not keep anybody out. `node` stays empty: only a node itself
+        // records the address at which it runs.
         let _ = self.keys.learn(Entry::Use { serial: self.holder.serial.clone(), node: String::new() });
     }
 
@@ -418,7 +428,8 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
         return None;
     };
     let directory = keys.directory.clone();
-    // The files are read on another thread, because the directory may be in the tree that this process serves.
+    // The directory may be in the tree that this process serves. Reading it needs this process to answer meanwhile, so
+    // the files are read on another thread.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
             tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());
@@ -432,7 +443,7 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
 }
 
 /// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same CA.
-/// Sessions are not resumed, so each connection proves both ends again.
+/// TLS sessions are not resumed, so each connection proves both ends again.
 fn client_config(
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
@@ -456,6 +467,7 @@ fn server_config(
 ) -> std::result::Result<ServerConfig, rustls::Error> {
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
     let mut config = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
+    // Send no tickets, with which a caller could resume its TLS session.
     config.send_tls13_tickets = 0;
     Ok(config)
 }

@@ -4,8 +4,9 @@
 //! hold several CAs. A list contains the serial numbers of the revoked certificates, and the signature of its CA. The
 //! signature is checked once, when the list is read.
 //!
-//! Deliberately absent: the revocation check of rustls. It finds the list of a CA by the CA's name, and all our CAs
-//! have the same name. So while `ca.pem` holds two CAs, it would refuse all certificates of one of them.
+//! Deliberately absent: the revocation check of rustls, the TLS library. That check finds the list of a CA by the CA's
+//! name, and all our CAs have the same name. While `ca.pem` holds two CAs, the check would take the list of one for
+//! that of the other, and refuse all certificates of that other CA.
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
@@ -23,7 +24,7 @@ pub(super) type Revoked = BTreeMap<Serial, UnixTime>;
 /// A revocation list whose signature was checked.
 #[derive(Clone, Debug)]
 pub(super) struct SignedList {
-    /// The list as it was signed, in DER.
+    /// The list as it was signed, in the binary encoding DER.
     pub(super) der: Vec<u8>,
     /// The certificate of the CA that has signed the list.
     pub(super) signer: CertificateDer<'static>,
@@ -36,9 +37,9 @@ impl SignedList {
     pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
         let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
-        // A file that was cut short must not pass for a file with fewer lists.
+        // A file that was cut short must not pass for a file with fewer lists. So its last line must end a list.
         let last_line = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
-        let is_whole = last_line.is_some_and(is_end);
+        let is_whole = last_line.is_some_and(ends_pem_section);
         match lists {
             Ok(lists) if is_whole && !lists.is_empty() => {
                 lists.iter().map(|list| SignedList::verify(list.to_vec(), authorities)).collect()
@@ -58,15 +59,15 @@ impl SignedList {
         Ok(SignedList { revoked: entries(&der)?, signer: signer.clone(), der })
     }
 
-    /// Whether this list has all revocations of the other list, which is then superfluous. The list of another CA never
-    /// is superfluous, because that CA may be trusted for longer.
+    /// Whether this list makes the other list superfluous: both are of the same CA, and this one has all revocations of
+    /// the other. A list counts only while its CA is trusted, so the list of one CA cannot stand in for that of
+    /// another.
     pub(super) fn contains(&self, other: &SignedList) -> bool {
         self.signer == other.signer && other.revoked.keys().all(|serial| self.revoked.contains_key(serial))
     }
 }
 
-/// Whether this is the last line of a PEM section.
-fn is_end(line: &[u8]) -> bool {
+fn ends_pem_section(line: &[u8]) -> bool {
     line.starts_with(b"-----END ")
 }
 
@@ -97,6 +98,7 @@ fn has_signed(authority: &CertificateDer, list: &[u8]) -> bool {
 
     // Instead of decoding the list's algorithm, try all that the library has.
     let algorithms = cryptography().signature_verification_algorithms.all;
+    // `EndEntityCert` is the type with which the library verifies a signature. It parses a CA's certificate too.
     let Ok(authority) = EndEntityCert::try_from(authority) else { return false };
     algorithms.iter().any(|algorithm| authority.verify_signature(*algorithm, &signed, &signature).is_ok())
 }

@@ -19,8 +19,8 @@ const FORMAT_LINE: &[u8] = b"keelfs-ledger-1\n";
 pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
     pub(super) part: LedgerPart,
-    /// The digest of what the next start of this process would know. While the ledger has this digest, it need not be
-    /// saved.
+    /// The digest (a hash) of the entries that are on disk already, and that the next start of this process would load.
+    /// While the ledger has this digest, it need not be saved.
     pub(super) saved_digest: u64,
 }
 
@@ -37,6 +37,7 @@ impl LedgerFile {
 /// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned
 /// other revocations. So the file is merged with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
+    // The new file would belong to this process's user, so write only in a directory of that user.
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
         return Err(failed("write to", directory, &"it belongs to another user"));
@@ -45,12 +46,13 @@ fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
     let _lock = lock.ok_or_else(|| failed("lock", directory, &"another process writes there"))?;
 
     for entry in read(directory)? {
-        // The entries of a former CA are refused, and so vanish from the file.
+        // The ledger refuses the entries of a CA that is no longer trusted. They vanish from the file.
         let _ = ledger.add(entry);
     }
     write(directory, &ledger.entries(LedgerPart::Revocations))
 }
 
+/// Replace the file in this directory with one that has these entries.
 fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
     let file = directory.join(LEDGER);
     let encoded = codec::encode(LEDGER, entries).map_err(|why| failed("write", &file, &why))?;

@@ -54,23 +54,25 @@ impl Trust {
         Ok(Arc::new(Trust { text: text.into(), authorities, roots, verifier }))
     }
 
-    /// Check a chain of at least one certificate, as a handshake would at this time.
+    /// Check a *chain*, as a handshake would at this time. A chain is a certificate, followed by those of its issuers
+    /// if there are any.
     pub(super) fn verify(&self, chain: &[CertificateDer], time: SystemTime) -> Result<()> {
         let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default());
         let verified = self.verifier.verify_client_cert(&chain[0], &chain[1..], time);
         verified.map(drop).map_err(|why| KeysError::of_tls(&why))
     }
 
-    /// Check the chain from a file at the current time. The error names the file, which a later refusal by another
-    /// process could not do.
+    /// Check the chain from a file at the current time. The error names the file. Without this check, another process
+    /// would refuse the certificate later, and could not say which file is at fault.
     pub(super) fn check_file(&self, file: &str, chain: &[CertificateDer]) -> Result<()> {
         self.verify(chain, SystemTime::now()).map_err(|why| why.prefixed(format!("{file} is not valid")))
     }
 
     /// The last second in which a certificate is valid.
     pub(super) fn expiry(&self, certificate: &CertificateDer) -> Result<SystemTime> {
-        // The library reveals the date only in the error for an expired certificate. So verify the certificate in the
-        // far future. That error comes before all other checks.
+        // The library reveals the date only in the error for an expired certificate. So verify the certificate at the
+        // last possible time. The library checks the dates first, so no other fault of the certificate hides that
+        // error.
         let last = match self.verifier.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(LAST_TIME)) {
             Ok(_) => LAST_TIME,
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
@@ -85,6 +87,7 @@ impl Trust {
 
     /// Whether one of the CAs has signed this certificate, even if it has expired since.
     pub(super) fn has_signed(&self, certificate: &CertificateDer) -> bool {
+        // Verify the certificate at a time at which it was still valid.
         let Ok(last_valid) = self.expiry(certificate) else { return false };
         self.verify(std::slice::from_ref(certificate), last_valid).is_ok()
     }
