@@ -1,7 +1,9 @@
 //! A node's part in write-behind.
 //!
-//! A mount with write-behind holds a *delegation* of some inodes: it changes them in memory, and queues the commands.
-//! The node has two tasks:
+//! A mount with write-behind is the *holder* of a delegation of some inodes: it changes them in memory, and queues
+//! entries for the log. There are three kinds of queued entries: a *grant* asks for inodes, a batch of changes modifies
+//! them, and a *return* gives them back. A delegation is identified by the log index of its first grant. The node has
+//! two tasks:
 //!
 //! * It passes the holder's queued entries on to the leader ([`Delegations::flush`]).
 //! * It waits for the holder on behalf of all other clients, which therefore need to know nothing of delegations.
@@ -9,6 +11,10 @@
 //! For example, mount B reads a file that mount A holds. B's node proposes `Recall`, and keeps B's request waiting
 //! ([`Delegations::recall_all`]). A learns of the recall, sends the rest of its queue, and returns its inodes. When B's
 //! node has applied that return, it answers B.
+//!
+//! The same waiting serves a second case. A silent mount gets *courtesy*: its session is extended while nobody needs
+//! its locks. A request for such a lock recalls the courtesy like a delegation. The number of the session then takes
+//! the place of the delegation's index.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -28,7 +34,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout_at};
 
-/// With less free space, all changes are synchronous, so that the call which finds the disks full gets the error.
+/// With less free space than this, the leader delegates nothing. All changes are then synchronous, so that the program
+/// whose change finds the disks full gets the error.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
 /// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
@@ -38,7 +45,7 @@ pub(crate) struct Delegations {
     replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
     /// The delegation that this node has last recalled. Thousands of requests may wait for one delegation, and only the
-    /// first of them is to propose the recall.
+    /// first of them is to propose the recall. The others wait for this lock meanwhile.
     recalled: Mutex<LogIndex>,
     /// This node is stopping, so the grants that it passes on must begin no delegation.
     is_stopping: AtomicBool,
@@ -59,15 +66,15 @@ impl Delegations {
     async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let locked = timeout_at(deadline.into(), self.recalled.lock()).await;
         let mut last_recalled = locked.or(Err(Unavailable::Overloaded))?;
-        // A request with so little time, such as a prefetch, must not end a delegation.
+        // A request that has almost no time left, such as a prefetch, is not worth the end of a delegation.
         if Instant::now() + RECALL_TIME_MIN > deadline {
             return Err(TryError::Borrowed);
         }
 
-        if *last_recalled != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
+        if *last_recalled != blocked.delegation && self.awaits_recall(blocked.delegation) {
             self.propose_recall(blocked, deadline).await?;
-            // If the number is that of a session, the request waits for the courtesy of a silent mount. Such a recall
-            // is not remembered, because the same session needs another recall in its next outage.
+            // The recall of a courtesy is not remembered. Its number is that of a session, which needs another recall
+            // when the mount falls silent again.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;
@@ -78,14 +85,21 @@ impl Delegations {
         self.wait_until_ended(blocked, deadline).await
     }
 
+    /// Whether this node's state has this delegation, and nobody has recalled it yet.
+    fn awaits_recall(&self, delegation: LogIndex) -> bool {
+        self.replica.state().is_recalled(delegation) == Some(false)
+    }
+
     async fn propose_recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let recall = Request::sessionless(Command::Recall(blocked));
-        let proposed = self.leader.propose(recall, Bytes::new(), None, deadline, pending()).await;
+        let client_time = None;
+        let never_cut_off = pending();
+        let proposed = self.leader.propose(recall, Bytes::new(), client_time, deadline, never_cut_off).await;
         proposed.map(drop).or(Err(TryError::Unknown))
     }
 
-    /// Wait until a delegation has ended. Gives up after two thirds of the time, so that the client still gets the
-    /// response that names the cause.
+    /// Wait until a delegation has ended. Gives up after two thirds of the remaining time, so that the client gets
+    /// [`TryError::Borrowed`], which names the cause, instead of a timeout.
     pub async fn wait_until_ended(
         &self,
         Blocked { delegation, .. }: Blocked,
@@ -95,8 +109,8 @@ impl Delegations {
         let mut applied = self.replica.applied();
         loop {
             let state = self.replica.state();
-            // A delegation has the index of its first grant. An older state lacks the delegation, although it has not
-            // ended.
+            // `is_recalled` is `None` if the state lacks the delegation. That means that the delegation has ended only
+            // if the state has applied the delegation's first grant.
             if state.applied() >= delegation && state.is_recalled(delegation).is_none() {
                 return Ok(());
             }
@@ -113,9 +127,11 @@ impl Delegations {
     /// needs a majority, and the other nodes may be about to stop too.
     pub async fn drain(&self, deadline: Instant) {
         self.is_stopping.store(true, Relaxed);
+        // The cause `Shutdown` came with the format of courtesy. In an older format, `Upgrade` stands in for it.
         let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
         let mut recalled = Vec::new();
         while Instant::now() < deadline {
+            // Wait only for the holders that have renewed their sessions recently. A silent one may never respond.
             let mut delegations = self.replica.state().delegations_heard_within(HOLDER_SILENT_NS);
             if delegations.is_empty() {
                 return;
@@ -127,7 +143,7 @@ impl Delegations {
                     recalled.push(delegation);
                 }
             }
-            // The holders also get their last responses during this pause.
+            // This pause also lets the responses to the holders' last requests go out before the node stops.
             sleep(DRAIN_POLL).await;
         }
     }
@@ -141,16 +157,19 @@ impl Delegations {
             if state.format() < DELEGATIONS_FORMAT {
                 return Ok(Err(Refusal::Unsupported));
             }
-            return Ok(Ok(state.delegation_status(flush.session, &[]).into()));
+            let asked_inodes = &[];
+            return Ok(Ok(state.delegation_status(flush.session, asked_inodes).into()));
         }
+
+        // A request is forwarded only once.
         if is_forwarded && !self.leader.is_leader() {
             return Err(TryError::NotLeader { leader: None });
         }
         if self.is_stopping.load(Relaxed) {
             for entry in &mut flush.entries {
                 if let QueuedStep::Grant(grant) = &mut entry.step {
-                    // A grant with a lifetime of 0 begins no delegation. Its inodes stay: the grant may be a
-                    // repetition, whose response must describe them.
+                    // A grant with a lifetime of 0 begins no delegation. Its list of inodes is kept: the holder may be
+                    // repeating a grant that has succeeded already, and the response must then describe these inodes.
                     grant.lifetime_ns = 0;
                 }
             }
@@ -166,12 +185,13 @@ impl Delegations {
         mut bodies: Bytes,
     ) -> Tried<Box<DelegationStatus>> {
         let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
-        // The inodes that the last grant among the entries asks for.
+        // The inodes that the last grant among the entries asks for. The response reports on them.
         let mut asked = Vec::new();
         let mut requests = Vec::new();
         for mut entry in entries {
             if let QueuedStep::Grant(grant) = &mut entry.step {
                 asked = grant.inodes.clone();
+                // Without space, the grant is proposed without inodes, and so delegates nothing.
                 grant.inodes.truncate(if has_space { QUEUED_ITEMS_MAX } else { 0 });
             }
             let command = Command::Queued(entry);
@@ -179,14 +199,15 @@ impl Delegations {
             if let Err(refusal) = check_body(&command, &body) {
                 return Ok(Err(refusal));
             }
-            // A client that has sent `NameSession` gets no invalidations for its own commands from some sequence number
-            // on. The highest number extends that to all queued entries.
+            // A mount with a lease gets no invalidations for its own commands whose sequence number is above some
+            // threshold. It needs none for its queued entries either, so these get the highest possible number.
             let sequence = Sequence(u64::MAX);
             requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
         }
 
-        // A lack of space ends the delegation. The response says so, but a client with a scoped certificate could
-        // ignore the response. So the recall is an entry too.
+        // A lack of space ends the session's delegation, if it has one. The response asks the holder to return its
+        // inodes, but a client with a scoped certificate cannot be trusted to obey. So the recall is proposed as an
+        // entry too.
         if !has_space && let Some(delegation) = self.replica.state().delegation_status(session, &[]).delegation {
             let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
             requests.push((Request::sessionless(recall), Bytes::new()));

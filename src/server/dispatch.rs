@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub struct Dispatch {
     replica: Replica,
     server: Server,
+    /// Checks the requests of clients with scoped certificates, before they reach `server`.
     scoped: ScopedServer,
 }
 
@@ -36,12 +37,19 @@ impl Dispatch {
     }
 }
 
+/// Whether a message is a request of the client protocol, which nodes also send to each other. All lower kinds are
+/// Raft messages.
+fn is_client_protocol(message: &Message) -> bool {
+    message.kind >= KIND_FIRST
+}
+
 impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
-        if message.kind >= KIND_FIRST {
+        if is_client_protocol(&message) {
+            let certificate_id = from.key;
             match &from.limit {
                 None => self.server.handle(from.node, message),
-                Some(scope) => self.scoped.handle(from.key, scope.clone(), message),
+                Some(scope) => self.scoped.handle(certificate_id, scope.clone(), message),
             }
         } else if from.node.is_some() {
             self.replica.handle(from, message)
@@ -50,12 +58,14 @@ impl Handler for Dispatch {
         }
     }
 
+    /// The space to reserve for the response. None is reserved for the response to a Raft message.
     fn answer_bytes(&self, message: &Message) -> usize {
-        if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
+        if is_client_protocol(message) { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// Whether this message marks the sender's certificate as used. A `keelfs setup` that fails has sent only the three
-    /// requests below, and its certificate must still count as unused.
+    /// Whether this message makes the ledger record the sender's certificate as used. If
+    /// `keelfs setup` fails, its certificate must still count as unused. Such a setup has sent only the three requests
+    /// below, so they do not count.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))
@@ -65,6 +75,7 @@ impl Handler for Dispatch {
         self.replica.admission().admit(node, start)
     }
 
+    /// Another node has rejected this one.
     fn expelled(&self, rejection: Rejection) {
         self.replica.admission().expelled(rejection);
     }

@@ -1,6 +1,7 @@
 //! Lets many linearizable reads share one request for a read index.
 //!
-//! A follower without a lease needs a read index from the leader for each read. One such request is a *round*. Only one
+//! Before a follower without a lease answers a read, it asks the leader for a *read index*, which covers every
+//! completed change, and waits until it has applied that index. One such request to the leader is a *round*. Only one
 //! round runs at a time, and it serves every read that was waiting when it started. For example, read A starts a round,
 //! and the reads B and C arrive before the response. The first round serves only A, and a second one serves B and C.
 //!
@@ -43,7 +44,8 @@ struct Rounds {
 }
 
 impl ReadGate {
-    /// The future that `start_round` returns must end in bounded time.
+    /// `start_round` asks the leader for a read index. Its future must end in bounded time, because all later rounds
+    /// wait for it.
     pub(crate) fn new(start_round: impl Fn() -> BoxFuture<'static, RoundResult> + Send + Sync + 'static) -> ReadGate {
         let rounds = Rounds {
             start_round: Box::new(start_round),
@@ -57,12 +59,13 @@ impl ReadGate {
     /// Wait for the next round, and return its result.
     pub(crate) async fn pass(&self, deadline: Instant) -> RoundResult {
         let _waiting = self.rounds.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
+        // Join the round that has not started yet. The first read that needs such a round schedules it.
         let round = self.rounds.next.lock().get_or_insert_with(|| self.clone().schedule_round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }
 
-    /// Start a round as soon as the running one has ended. The round is a task of its own, because the read that
-    /// schedules it may be cancelled.
+    /// Start a round as soon as the running one has ended. The round is a task of its own, so that it continues for the
+    /// other reads if the read that has scheduled it is cancelled.
     fn schedule_round(self) -> Shared<BoxFuture<'static, RoundResult>> {
         let round = tokio::spawn(async move {
             let _one_at_a_time = self.rounds.running.lock().await;
@@ -70,6 +73,7 @@ impl ReadGate {
             *self.rounds.next.lock() = None;
             (self.rounds.start_round)().await
         });
+        // The task fails only if it panics, or the runtime stops.
         round.map(|ended| ended.unwrap_or(Err(TryError::Unknown))).boxed().shared()
     }
 }

@@ -1,13 +1,15 @@
 //! How a node answers the requests of clients, and those that other nodes pass on.
 //!
-//! For example, a mount sends `Submit` with a write. `dispatch` passes the message to the [`Server`], `requests` checks
-//! it, and `leader` proposes the command here or forwards it to the leader. A query goes to `reading` instead, which
-//! answers from this node's state. The requests of a client with a scoped certificate first pass through `scoped`.
+//! For example, a mount sends `Submit` with a write. `dispatch` passes the message to the [`Server`], and `requests`
+//! checks it. `leader` then proposes the command if this node leads, and otherwise forwards it to the leader. A query
+//! goes to `reading` instead, which answers from this node's state. The requests of a client with a scoped certificate
+//! first pass through `scoped`.
 //!
 //! Invariants:
 //!
 //! * A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
-//!   only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
+//!   only three things: a query that had to wait for a delegation, a command to take a snapshot that had to wait for
+//!   one, and a read whose data was freed meanwhile.
 //! * Requests that no correct client sends are refused here, before they reach the log: commands that only leaders
 //!   propose, a body whose length is not the command's, and sizes beyond the limits.
 //!

@@ -1,8 +1,8 @@
 //! The poll of open files: a node finds out which files are open on the mounts that use it.
 //!
-//! A node cannot call its mounts. But each mount asks its node for orphans once a second. During a poll, the response
-//! also asks the mount to send `ReportOpenFiles`. The result is only a hint for users: it lacks the mounts that are
-//! slow, cut off, or of an earlier release.
+//! A node cannot call its mounts. But each mount asks its node for orphans once a second. So the node starts a *poll*,
+//! which lasts two seconds. During the poll, the response about orphans also asks the mount to send `ReportOpenFiles`.
+//! The result is only a hint for users: it lacks the mounts that are slow, cut off, or of an earlier release.
 
 use keelfs_fs::{Ino, SessionId};
 use keelfs_protocol::REPORTING_MOUNTS_MAX;
@@ -43,6 +43,7 @@ impl OpenFilesPoll {
         self.latest.lock().as_ref().map(|poll| poll.reports.clone()).unwrap_or_default()
     }
 
+    /// Extend the running poll to `end`, or start a new one.
     fn run_until(&self, end: Instant) {
         let mut latest = self.latest.lock();
         match &mut *latest {
@@ -55,7 +56,7 @@ impl OpenFilesPoll {
         self.latest.lock().as_ref().is_some_and(Poll::is_running)
     }
 
-    /// Add the report of one mount.
+    /// Add the report of one mount to the latest poll. The report is dropped if that poll has too many already.
     pub(crate) fn receive(&self, session: SessionId, files: Vec<Ino>) {
         if let Some(poll) = &mut *self.latest.lock()
             && poll.reports.len() < REPORTING_MOUNTS_MAX

@@ -1,16 +1,20 @@
 //! Queries and reads from the state of this node.
 //!
 //! A linearizable answer must reflect every change that completed before the query began. A node with a lease answers
-//! from its own state ([`Replica::leases`]). Any other node gets a read index from the leader ([`super::gate`] combines
-//! these requests), and waits until it has applied that index. If a mount holds a delegation of what the query needs,
-//! the node recalls the delegation, and then runs the query again.
+//! from its own state ([`Replica::leases`]). Any other node asks the leader for a *read index*, a log index that covers
+//! all those changes, and waits until it has applied that index. A client may also accept a stale answer
+//! ([`Freshness::Nearest`]), or demand that a majority confirms the read index ([`Freshness::Confirmed`]).
+//!
+//! A mount that holds a delegation may have changes that no node knows yet. If a query needs what is delegated, the
+//! delegation is a *blocker*. The node *recalls* it, which makes the mount send its changes, and runs the query again.
 //!
 //! A read of a file has two steps. For example, the state says that the range consists of 8 KiB of the body of entry
 //! 41, and a hole. Then the node reads these *pieces* from its log. If its disk has lost a piece, it fetches the piece
 //! from another node.
 //!
-//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. It lacks most
-//! bodies, and with a lease it would make every change wait for the slowest machine.
+//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. A witness lacks
+//! most bodies. And each change waits for all nodes with a lease, so a witness with a lease would make every change
+//! wait for the slowest machine.
 
 use super::delegations::Delegations;
 use super::gate::ReadGate;
@@ -34,6 +38,7 @@ use tokio::time::timeout_at;
 const FETCH_TIME: Duration = Duration::from_secs(3);
 /// The pieces of one read are split into batches. This is the most batches that are read at the same time.
 const BATCHES_AT_ONCE: usize = 8;
+/// The most pieces in one batch.
 const BATCH_PIECES_MAX: usize = 4096;
 /// The most tries of a read whose data is replaced and reclaimed during each try.
 const READ_TRIES: usize = 8;
@@ -42,6 +47,7 @@ const READ_TRIES: usize = 8;
 pub(crate) struct Reader {
     replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
+    /// Lets many reads share one request for a read index.
     gate: ReadGate,
     pub(crate) delegations: Delegations,
 }
@@ -50,7 +56,8 @@ pub(crate) struct Reader {
 #[derive(Clone, Copy)]
 pub(crate) struct ReadOptions {
     pub freshness: Freshness,
-    /// The session of the client, if it holds a delegation; otherwise 0. A client does not wait for its own delegation.
+    /// The session of the client if it holds a delegation, which then does not block the client's own reads. Otherwise
+    /// 0, which is the number of no session.
     pub holder: SessionId,
     pub deadline: Instant,
 }
@@ -66,18 +73,19 @@ impl Reader {
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
 
-    /// Fails on a witness, with an error after which clients of all releases try another node.
+    /// Fails on a witness. Clients of all releases try another node after this error.
     fn must_be_data_node(&self) -> Result<(), TryError> {
         if self.replica.is_witness() { Err(Unavailable::Witness.into()) } else { Ok(()) }
     }
 
     /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
-        // Without leases, a majority confirms every read index anyway, and a leader of an earlier release would not
-        // know `ConfirmIndex`.
+        // Only a cluster with leases needs a special request for a confirmed index. Without leases, a majority confirms
+        // every read index anyway, and the leader may run an earlier release that does not know that request.
         let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
         if confirmed || self.leader.is_leader() {
-            // openraft combines the requests itself. Another queue in front of it would only add waiting.
+            // Bypass the gate. It asks only for unconfirmed indexes. And on the leader, openraft combines the requests
+            // itself, so another queue in front of it would only add waiting.
             self.leader.read_index(confirmed, deadline).await
         } else {
             self.gate.pass(deadline).await
@@ -87,6 +95,7 @@ impl Reader {
     /// The published state, as fresh as requested.
     async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
         self.replica.check_running()?;
+        // `Bug::LocalRead` is a deliberate bug that the tests must find: it skips the wait, and so gives stale answers.
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
             let is_applied = self.replica.wait_applied(index, deadline).await;
@@ -97,11 +106,13 @@ impl Reader {
         Ok(self.replica.state())
     }
 
-    /// Compute a value from a state that is as fresh as requested.
+    /// Compute a value from a state that is as fresh as requested. Both functions may be called several times.
     ///
     /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
-    /// stale value is enough. `evaluate` returns the value, and the objects on which the value depends (`None`:
-    /// unknown). The result has these dependencies only if a client may cache the value.
+    /// stale value is enough.
+    ///
+    /// `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it (`None`:
+    /// unknown). The result of this function has these dependencies only if a client may cache the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
@@ -116,12 +127,15 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
+                // The empty list of dependencies lets a node with a lease return at once, and begin the recall.
                 return (Err(delegations), Some(Vec::new()));
             }
             let (value, dependencies) = evaluate(state);
             (Ok(value), dependencies)
         };
         loop {
+            // Answer under this node's lease if possible. Otherwise get a state that is fresh enough, and answer from
+            // that; no client may cache such an answer.
             let under_lease = match freshness {
                 Freshness::Linearizable => self.replica.leases().answer(deadline, &evaluate_unless_blocked).await,
                 Freshness::Nearest | Freshness::Confirmed => None,
@@ -142,18 +156,20 @@ impl Reader {
 
     /// Keep a linearizable state as a view for a backup, and return its index. `None`: the node has too many views.
     ///
-    /// Nothing below `path` may be delegated in that state. Otherwise the view could contain a later change of another
-    /// client, but lack an earlier change that is still queued.
+    /// Nothing below `path` may be delegated in that state. Otherwise the view could lack a change that is still in the
+    /// holder's queue, but contain a later change of another client.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
         self.must_be_data_node()?;
         let views = self.replica.views();
         let resolve_path = Query::Resolve { path };
         let blockers_in = |state: Arc<State>| match state.answer(&resolve_path) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
+            // The path does not exist, but its creation may be in a holder's queue. Session 0 exempts no holder.
             _ => state.blockers(&resolve_path, SessionId(0)),
         };
 
-        // Wait until this node's state is fresh. Each view then keeps the newest state.
+        // Wait until this node's state is fresh. Then keep the newest state as a view. If that view has blockers, give
+        // it up, recall them, and try again with a newer state.
         self.state(Freshness::Linearizable, deadline).await?;
         loop {
             let Some(at) = views.keep() else { return Ok(None) };
@@ -179,7 +195,7 @@ impl Reader {
         }
     }
 
-    /// The state of the view at this index.
+    /// The state of the view at this index. The protocol reports a view that has ended as `SessionEnded`.
     fn kept_state(&self, at: LogIndex) -> Result<Arc<State>, Refusal> {
         self.replica.views().get(at).ok_or(Refusal::SessionEnded)
     }
@@ -190,6 +206,7 @@ impl Reader {
         let evaluate = |state: &Arc<State>| {
             let answer = self.answer_with_log(state, query);
             let dependencies = state.dependencies(query, &answer);
+            // The client also learns which of the inodes in the answer have no extended attributes.
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)
         };
@@ -198,7 +215,8 @@ impl Reader {
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
-    /// As [`answer`], but the sizes of snapshots use the lengths of the bodies in this node's log.
+    /// Answer a query from a state. One query needs this node's log too: the sizes of snapshots depend on the lengths
+    /// of the bodies.
     fn answer_with_log(&self, state: &State, query: &Query) -> Result<Answer, Refusal> {
         match query {
             Query::SnapshotSizes => {
@@ -219,17 +237,18 @@ impl Reader {
         let blockers = |state: &State| state.blockers(&empty, options.holder);
         let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
         let LocalAnswer { value: state, dependencies } = self.with_state(options, blockers, take_state).await?;
-        let version = content(&state, &empty).map(|content| content.version);
+        let version_in_state = content(&state, &empty).map(|content| content.version);
 
         let read = self.read_from(state, &content_query(range), options.deadline).await?;
         Ok(read.map(|(head, bytes)| {
-            // If the content was replaced during the read, the bytes are newer than the state, and must not be cached.
-            let dependencies = if version == Ok(head.version) { dependencies } else { None };
+            // If the content was replaced during the read, the bytes come from a newer state than the dependencies do,
+            // and must not be cached.
+            let dependencies = if version_in_state == Ok(head.version) { dependencies } else { None };
             (LeasedHead { head, dependencies }, bytes)
         }))
     }
 
-    /// Read the bytes to which the pieces of `content` refer.
+    /// Read the bytes to which the pieces of `content` refer. The [`Head`] has the version and the size of the file.
     async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {
         let read = timeout_at(deadline.into(), self.read_pieces(&content.pieces, deadline)).await;
         let bytes = read.unwrap_or(Err(Unavailable::SlowRead.into()))?;
@@ -257,6 +276,7 @@ impl Reader {
             }
             tries += 1;
             if tries == READ_TRIES {
+                // Give up, and tell the client that the file has changed, or why it cannot be read any more.
                 let refusal = match content(&state, query) {
                     Ok(newest) => Refusal::VersionMismatch { current: newest.version },
                     Err(refusal) => refusal,
@@ -315,8 +335,8 @@ impl Reader {
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
-    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the body. `damage`
-    /// is the error of the local read.
+    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the local body.
+    /// `damage` is the error of the local read.
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {
@@ -328,15 +348,19 @@ impl Reader {
                     self.replica.repair_body(part.index, &damage);
                     return Ok(bytes);
                 }
+                // Try the next node.
                 _ => {}
             }
         }
+
+        // No node has sent the part. If the body is damaged here, make this node's status say so.
         self.replica.examine_body(part.index).await;
         Err(TryError::Unreadable { why: damage.to_string() })
     }
 
     /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
-    /// reserves. The leader knows that number. If the leader does not answer, this node's own disk counts.
+    /// reserves. Only the leader knows that number, so a follower asks it. On the leader, or if the leader does not
+    /// answer, this node's own figure counts.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
@@ -357,19 +381,20 @@ fn content_query(FileRange { ino, offset, length }: FileRange) -> Query {
 
 /// The inodes whose attributes an answer contains.
 fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
-    let (one, entries) = match answer {
+    let (single, listed) = match answer {
         Ok(Answer::Attributes(attributes)) => (Some(attributes.ino), &[][..]),
         Ok(Answer::Directory { entries, .. }) => (None, &entries[..]),
         _ => (None, &[][..]),
     };
-    one.into_iter().chain(entries.iter().map(|entry| entry.attributes.ino))
+    single.into_iter().chain(listed.iter().map(|entry| entry.attributes.ino))
 }
 
 /// Run a [`content_query`], which says where the bytes of a range are.
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    let is_long =
+    // `answer` hands the other tasks to another thread. That is worth its cost only for a range with many extents.
+    let is_slow =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
-    let found = if is_long { answer(state, query) } else { state.answer(query) };
+    let found = if is_slow { answer(state, query) } else { state.answer(query) };
     match found? {
         Answer::Content(content) => Ok(content),
         _ => Err(Refusal::WrongKind),

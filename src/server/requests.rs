@@ -2,8 +2,16 @@
 //!
 //! [`Server::handle`] decodes a message, and the `match` in `Server::execute` calls the handler for its type of
 //! request. For example, `Submit` with a write goes to [`Server::submit`], which checks the command, and has the leader
-//! propose it. `RunQuery` goes to the [`Reader`]. A request waits for the leader only while this node hears of one, so
-//! that the client of a node that is cut off soon tries another node.
+//! propose it. `RunQuery` goes to the [`Reader`]. A request waits for the leader only while this node is in contact
+//! with a leader, so that the client of a node that is cut off soon tries another node.
+//!
+//! Many handlers get these values:
+//!
+//! * `wait_ms`: how long the client waits for the response.
+//! * `client_time`: the newest cluster time that the client of a command knows. The leader refuses the command as
+//!   *late* if that time is too old. `None`: the request carries no time.
+//! * `holder`: the session of a reading client that holds a delegation, and must not wait for its own delegation.
+//!   Otherwise it is session 0, which here and elsewhere means "no session".
 //!
 //! The order in this file: decoding and the `match`; the simple handlers; those that wait for the leader, with their
 //! helpers; the checks of commands.
@@ -30,12 +38,13 @@ use tokio::time::{sleep, timeout_at};
 
 /// A request waits at least this long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
-/// How often a node checks whether it still hears of a leader.
+/// How often a waiting request checks whether this node is still in contact with a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
-/// How long a witness delays its response to `GetRoster`. A client whose node falls silent moves to the node that
-/// answers that request first. That must not be a witness, which might send the client back to the silent node.
+/// How long a witness delays its response to `GetRoster`, the request for the list of members. A client whose node
+/// falls silent sends that request to the other nodes, and moves to the one that answers first. That must not be a
+/// witness, which serves no reads, and might send the client back to the silent node.
 const WITNESS_ROSTER_DELAY: Duration = Duration::from_millis(100);
 /// The most orphans in one response.
 const ORPHANS_MAX: usize = 4096;
@@ -143,7 +152,8 @@ impl Server {
         Request::from_message(message).map_or(0, |request| request.response_bytes())
     }
 
-    /// Answer one request. Returns the response and its body.
+    /// Answer one request. Returns the response and its body. The future is boxed, so that the compiler does not build
+    /// it again in each crate that awaits it.
     #[inline(never)]
     pub(crate) fn answer(
         &self,
@@ -155,14 +165,15 @@ impl Server {
     }
 
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
-        let (request, heard) = request.without_time();
+        // A request may come in a wrapper that adds the client's time, or the holder. Take these wrappers off.
+        let (request, client_time) = request.without_time();
         let (request, holder) = request.without_holder();
         let _timed = self.inner.requests.begin(request.position());
         let ServerParts { replica, reader, .. } = &*self.inner;
         let response = match request {
             // These responses have a body.
-            Request::Propose(propose) => return self.respond_to_propose(from, propose, body, heard).await,
-            Request::Submit(submit) => return self.respond_to_submit(submit, body, heard).await,
+            Request::Propose(propose) => return self.respond_to_propose(from, propose, body, client_time).await,
+            Request::Submit(submit) => return self.respond_to_submit(submit, body, client_time).await,
             Request::ReadFile(read) => return self.read_file(read, holder).await,
             Request::LeasedRead(read) => return self.leased_read(read, holder).await,
             Request::ReadView(read) => return self.read_view(read).await,
@@ -188,7 +199,7 @@ impl Server {
             Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
             Request::ListOpenFiles(_) => self.open_files().await,
             Request::MayRest(question) => self.may_idle(question),
-            Request::ReportOpenFiles(report) => self.note_open_files(report),
+            Request::ReportOpenFiles(report) => self.receive_open_files(report),
             Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
             Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
             Request::GetMetrics(_) => self.metrics(),
@@ -201,6 +212,8 @@ impl Server {
             Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
             Request::ChangeMembers(change) => self.change_members(change).await,
             Request::TestAddress(test) => respond::<TestAddress>(Ok(reaches(&test.node_address, test.token).await)),
+
+            // These are the wrappers that were taken off above.
             Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::HolderRead(_) => unreachable!("unwrapped"),
         };
         (response, Bytes::new())
@@ -214,24 +227,35 @@ impl Server {
         from: Option<NodeId>,
         Propose { request, wait_ms }: Propose,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
-        // A node may propose two commands that no client may: a recall, and the report of its own start.
+        // A node may propose two commands that no client may: the recall of a delegation, and the report of its own
+        // start.
         let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
-        let outcome = match may_be_proposed(&request, &body, heard) {
-            Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
-            _ => within(deadline(wait_ms), self.inner.replica.propose_unless_late(request, body, heard)).await,
+        let is_allowed_for_node = is_recall || is_own_start(from, &request);
+        let outcome = match may_be_proposed(&request, &body, client_time) {
+            Err(refusal) if !is_allowed_for_node => Ok(Err(refusal)),
+            _ => within(deadline(wait_ms), self.inner.replica.propose_unless_late(request, body, client_time)).await,
         };
-        (respond::<Propose>(outcome), self.time())
+        (respond::<Propose>(outcome), self.time_as_body())
     }
 
-    async fn respond_to_submit(&self, submit: Submit, body: Bytes, heard: Option<ClusterTime>) -> (Response, Bytes) {
-        let tried = self.submit(submit.request, body, heard, deadline(submit.wait_ms)).await;
+    async fn respond_to_submit(
+        &self,
+        submit: Submit,
+        body: Bytes,
+        client_time: Option<ClusterTime>,
+    ) -> (Response, Bytes) {
+        let tried = self.submit(submit.request, body, client_time, deadline(submit.wait_ms)).await;
+        // `uncertain` would mean that this node has made an earlier try with an unknown outcome. It never repeats
+        // those.
         let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
-        (respond::<Submit>(executed), self.time())
+        (respond::<Submit>(executed), self.time_as_body())
     }
 
+    /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.
     async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
+        // The node that has forwarded a request has counted its bytes already.
         let is_forwarded = from.is_some();
         if !is_forwarded {
             self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
@@ -284,6 +308,8 @@ impl Server {
         respond::<ConfirmIndex>(within(deadline(wait_ms), self.inner.replica.confirmed_index()).await)
     }
 
+    /// Begin or renew the lease of a client. The client has dropped from its cache what the entries up to `dropped`
+    /// touch. The response says what it must drop next.
     async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> Response {
         if self.inner.replica.is_witness() {
             return respond::<RenewLease>(Err(Unavailable::Witness.into()));
@@ -292,11 +318,14 @@ impl Server {
         respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
     }
 
+    /// A client with a lease names its session. From the sequence number `first` on, the client needs no invalidations
+    /// for the commands of that session, because they are its own.
     fn name_session(&self, NameSession { client, session, first }: NameSession) -> Response {
         self.inner.replica.leases().name_session(client, session, first);
         respond::<NameSession>(Ok(()))
     }
 
+    /// Respond with the applied index, once it is above `seen`.
     async fn await_change(&self, AwaitChange { seen, wait_ms }: AwaitChange) -> Response {
         let mut applied = self.inner.replica.applied();
         // If the time is up without a change, the response has the old index.
@@ -319,8 +348,13 @@ impl Server {
             }
 
             // List the requests again only after an entry has changed some lock.
-            let any_lock_changed =
-                async { while applied.changed().await.is_ok() && replica.state().locks_hash() == hash_of_all_locks {} };
+            let any_lock_changed = async {
+                while applied.changed().await.is_ok() {
+                    if replica.state().locks_hash() != hash_of_all_locks {
+                        break;
+                    }
+                }
+            };
             let has_timed_out = timeout_at(until.into(), any_lock_changed).await.is_err();
             if has_timed_out {
                 return respond::<AwaitLocks>(Ok((waits, hash)));
@@ -328,22 +362,26 @@ impl Server {
         }
     }
 
+    /// The next orphans, above the inode `after`, for which this session must report whether it uses them.
     fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> (Response, Bytes) {
         let orphans = self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX);
-        // Any body asks the mount for its open files.
+        // A node cannot call its mounts. So during a poll of open files, this response has a body, which asks the mount
+        // to report its open files. The content of the body does not matter.
         let body = if self.inner.open_files_poll.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
         (respond::<GetOrphans>(Ok(orphans)), body)
     }
 
-    /// Whether an idle mount may renew its session seldom, because the session holds nothing.
-    fn may_idle(&self, MayRest { session, heard }: MayRest) -> Response {
+    /// Whether an idle mount may renew its session seldom, because the session holds nothing. Only a node whose state
+    /// is up to date may say yes.
+    fn may_idle(&self, MayRest { session, heard: client_time }: MayRest) -> Response {
         let state = self.inner.replica.state();
         // A node that is cut off would not learn that the session has come to hold a deleted file.
         let is_connected = self.inner.replica.hears_leader(LEADERLESS_TIME);
-        let is_up_to_date = is_connected && state.cluster_time() >= heard;
+        let is_up_to_date = is_connected && state.cluster_time() >= client_time;
         respond::<MayRest>(Ok(is_up_to_date && state.may_idle(session)))
     }
 
+    /// Poll this node's mounts for their open files. A mount whose session has ended meanwhile is left out.
     async fn open_files(&self) -> Response {
         let reports = self.inner.open_files_poll.collect().await;
         let state = self.inner.replica.state();
@@ -351,13 +389,15 @@ impl Server {
         respond::<ListOpenFiles>(Ok(reports.into_iter().filter_map(labelled).collect()))
     }
 
-    fn note_open_files(&self, ReportOpenFiles { session, files }: ReportOpenFiles) -> Response {
+    fn receive_open_files(&self, ReportOpenFiles { session, files }: ReportOpenFiles) -> Response {
         self.inner.open_files_poll.receive(session, files);
         respond::<ReportOpenFiles>(Ok(()))
     }
 
+    /// The labels of the mounts that may still use files which were deleted in the part of the tree that `place`
+    /// selects.
     async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
-        let find_users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
+        let find_users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), UNKNOWN_DEPENDENCIES);
         let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, find_users);
         respond::<GetUsersOfDeleted>(users.boxed().await)
     }
@@ -372,7 +412,7 @@ impl Server {
         respond::<GetHash>(Ok(hash))
     }
 
-    /// Respond to `GetRoster` with this roster. The body has the ids of the witnesses.
+    /// Respond to `GetRoster` with this list of members. The body has the ids of the witnesses.
     pub(crate) async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
             sleep(WITNESS_ROSTER_DELAY).await;
@@ -381,6 +421,7 @@ impl Server {
         (respond::<GetRoster>(Ok(Box::new(roster))), witnesses)
     }
 
+    /// Send a part of a body to another node, whose disk has lost it.
     async fn fetch_body(&self, FetchBody { part }: FetchBody) -> (Response, Bytes) {
         if part.length > BODY_BYTES_MAX as u32 {
             let why = format!("no body has {} bytes", part.length);
@@ -397,6 +438,7 @@ impl Server {
     }
 
     async fn change_members(&self, ChangeMembers { change, wait_ms }: ChangeMembers) -> Response {
+        // In the response, the inner `Err` says why the change was refused, and the outer one that this try has failed.
         let changed = self.inner.replica.change_members(change).map(|changed| match changed {
             Err(MemberError::Refused(why)) => Ok(Err(why)),
             Err(MemberError::InProgress) => Ok(Err(keelfs_raft::CHANGE_IN_PROGRESS.into())),
@@ -409,12 +451,14 @@ impl Server {
     // --- requests that wait for the leader, and their helpers
 
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
-    /// leader (see [`Response::time`]). The body is empty until the cluster's format has barriers.
-    pub(crate) fn time(&self) -> Bytes {
+    /// leader's last response. The client sends that time with its next commands, to show that they are not late. The
+    /// body is empty while the cluster's format is too old for the refusal of late commands, which came with barriers.
+    pub(crate) fn time_as_body(&self) -> Bytes {
         let state = self.inner.replica.state();
         let has_barriers = state.format() >= Command::Barrier.format();
-        let own = if has_barriers { Some(state.cluster_time()) } else { None };
-        let newest = own.max(*self.inner.leader.links.heard.lock());
+        let own_time = if has_barriers { Some(state.cluster_time()) } else { None };
+        let leader_time = *self.inner.leader.links.heard.lock();
+        let newest = own_time.max(leader_time);
         newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
     }
 
@@ -439,8 +483,8 @@ impl Server {
         respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
     }
 
-    /// Compute a value from this node's state, as fresh as requested. [`Reader::with_state`] explains the two
-    /// functions.
+    /// Compute a value from this node's state, as fresh as requested. `blockers` returns the delegations that must end
+    /// first. `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
@@ -453,18 +497,21 @@ impl Server {
         self.unless_leaderless(freshness, value).await
     }
 
-    /// Return the events that follow an entry. If there are none, wait for half of the request's time.
+    /// Return the events, such as the creation of a file, that follow the entry `after`. If there are none, wait for
+    /// half of the request's time. A client that begins to watch has no `after`, and only gets the index at which to
+    /// begin.
     async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
 
-        // Each request begins with a linearizable read of the applied index. So a watcher leaves a node that is cut
-        // off, and the node keeps its lease, with which it learns of commits at once.
+        // Begin with a linearizable read of the applied index, for two reasons. The read fails on a node that is cut
+        // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
+        // lease learns of commits at once.
         let applied_index = |state: &Arc<State>| {
-            // Any state that has reached `after` is new enough. With an empty list of dependencies, a node with a lease
-            // does not wait for the further entries that it has heard of.
+            // A node with a lease waits for the entries that touch the dependencies. Any state that has reached `after`
+            // is new enough, so an empty list avoids that wait.
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
-            let dependencies = if has_reached_after { Some(Vec::new()) } else { None };
+            let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
             (state.applied(), dependencies)
         };
         let newest = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, applied_index).await?;
@@ -476,13 +523,13 @@ impl Server {
         })
     }
 
-    /// The deadline for an answer from this node's state. It is near while the node lags behind, so that the client
-    /// soon asks another node.
+    /// The deadline for an answer from this node's state. While this node lags behind because its disk is full, the
+    /// deadline is short, so that the client soon asks another node.
     fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
 
-    /// Wait for an answer. If the freshness needs a leader, fail as soon as this node no longer hears of one.
+    /// Wait for an answer. If the freshness needs a leader, fail as soon as this node has lost contact with the leader.
     async fn unless_leaderless<T>(
         &self,
         freshness: Freshness,
@@ -499,8 +546,8 @@ impl Server {
         }
     }
 
-    /// Resolves when this node has not heard of a leader for some time. Its clients should then try another node, which
-    /// may still reach the leader.
+    /// Resolves when this node has had no contact with a leader for some time. Its clients should then try another
+    /// node, which may still reach the leader.
     async fn until_leaderless(&self) {
         sleep(LEADER_TIME_MIN).await;
         while self.inner.replica.hears_leader(LEADERLESS_TIME) {
@@ -508,19 +555,19 @@ impl Server {
         }
     }
 
-    /// Check a client's command, and have the leader propose it. `heard` is the newest cluster time that the client
-    /// knows.
+    /// Check a client's command, and have the leader propose it.
     pub(crate) async fn submit(
         &self,
         request: fs::Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
         deadline: Instant,
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
         let is_too_new = || request.command.format() > replica.state().format();
-        // This node may not have applied the entry that sets the format. A new cluster gets its format before its first
-        // session, and a session has the index of the entry that opened it. So wait for that entry.
+        // The command may only seem too new, because this node has not yet applied the entry that sets the cluster's
+        // format. A new cluster sets its format before it opens its first session. So wait for the entry that opened
+        // the client's session, whose index is the number of the session, and test the format again below.
         if is_too_new() {
             let session_entry = fs::LogIndex(request.session.0);
             let is_applied = replica.wait_applied(session_entry, self.shorten_if_lagging(deadline)).await;
@@ -530,33 +577,38 @@ impl Server {
         }
 
         self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
-        if let Err(refusal) = may_be_proposed(&request, &body, heard) {
+        if let Err(refusal) = may_be_proposed(&request, &body, client_time) {
             return Ok(Err(refusal));
         }
-        // The leader may run an earlier release, which could not read the command.
+        // Do not forward a command beyond the cluster's format: the leader may run an earlier release, which could not
+        // decode it.
         if is_too_new() {
             return Ok(Err(Refusal::Unsupported));
         }
 
-        // A command that needs a delegated inode is refused, which recalls the delegation. The node then waits for the
-        // end of the delegation, and leaves the next try to the client. Only a snapshot is proposed again here: it
-        // needs all delegations to have ended at once, and their holders would borrow again during the client's pause.
-        let snapshot = if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
-        let mut next = Some(request);
-        while let Some(request) = next {
-            let outcome =
-                self.inner.leader.propose(request, body.clone(), heard, deadline, self.until_leaderless()).await?;
+        // A command that needs a delegated inode is refused, and that refusal recalls the delegation. The node then
+        // waits for the end of the delegation, and normally leaves the next try to the client.
+        //
+        // Only a command for snapshots is proposed again here. It needs all delegations to have ended at the same time,
+        // and their holders would borrow again during the pause between the client's tries.
+        let request_to_repeat =
+            if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
+        let mut next_try = Some(request);
+        while let Some(request) = next_try {
+            let cut_off = self.until_leaderless();
+            let outcome = self.inner.leader.propose(request, body.clone(), client_time, deadline, cut_off).await?;
             let Err(Refusal::Delegated(blocked)) = outcome else { return Ok(outcome) };
 
             let until = deadline.min(Instant::now() + RECALL_TRY_TIME);
             let has_ended = self.inner.reader.delegations.wait_until_ended(blocked, until).await.is_ok();
-            next = if has_ended { snapshot.clone() } else { None };
+            next_try = if has_ended { request_to_repeat.clone() } else { None };
         }
-        // The client sends the command again, if its caller still waits.
+        // After this error, the client sends the command again, if its caller still waits.
         Err(TryError::Borrowed)
     }
 
-    /// Pass queued entries on, unless this node no longer hears of a leader. Sending them again is always safe.
+    /// Pass the queued entries of a mount with write-behind on to the leader. Gives up when this node has lost contact
+    /// with the leader, which is safe, because the mount may always send the entries again.
     pub(crate) async fn flush(
         &self,
         flush: Flush,
@@ -579,7 +631,10 @@ impl Server {
     /// executed, or its outcome is unknown.
     pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
         let request = fs::Request::sessionless(command);
-        matches!(self.inner.leader.propose(request, Bytes::new(), None, deadline, pending()).await, Ok(Ok(_)))
+        let client_time = None;
+        let never_cut_off = pending();
+        let tried = self.inner.leader.propose(request, Bytes::new(), client_time, deadline, never_cut_off).await;
+        matches!(tried, Ok(Ok(_)))
     }
 
     /// Test the invariants of the state, and return the first one that does not hold.
@@ -588,6 +643,7 @@ impl Server {
         let state = self.inner.replica.state();
         // With millions of inodes this takes minutes, so it gets a thread of its own.
         let check = move || {
+            // The thread holds the lock, because it continues even if the request is cancelled.
             let _one_at_a_time = one_at_a_time;
             state.check()
         };
@@ -602,6 +658,7 @@ fn wall_time_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64
 }
 
+/// Lets a client in the node's own process use this server without a connection.
 impl LocalNode for Server {
     fn identity(&self) -> &Identity {
         &self.inner.own
@@ -615,6 +672,9 @@ impl LocalNode for Server {
         self.answer(None, request, body)
     }
 }
+
+/// For [`Server::with_state`], if it is not known on which objects the value depends.
+pub(crate) const UNKNOWN_DEPENDENCIES: Option<Vec<Object>> = None;
 
 /// For [`Server::with_state`], if no delegation can affect the value.
 pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
@@ -633,7 +693,7 @@ fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
 }
 
 /// Check that a client may send this request with this body.
-fn may_be_proposed(request: &fs::Request, body: &Bytes, heard: Option<ClusterTime>) -> Result<(), Refusal> {
+fn may_be_proposed(request: &fs::Request, body: &Bytes, client_time: Option<ClusterTime>) -> Result<(), Refusal> {
     // Queued entries arrive only in a `Flush`.
     if request.command.is_for_nodes() || matches!(request.command, Command::Queued(_)) {
         return Err(Refusal::Invalid);
@@ -644,8 +704,9 @@ fn may_be_proposed(request: &fs::Request, body: &Bytes, heard: Option<ClusterTim
     if opens_session == has_session {
         return Err(Refusal::Invalid);
     }
-    // A client repeats a late command without its body, which the leader may have kept. If not, the leader refuses it.
-    if heard.is_some() && body.is_empty() {
+    // When the leader refuses a command as late, it keeps the body for a while, and the client repeats the command
+    // without a body. So a command with a time may lack its body. If the leader no longer has it, the leader refuses.
+    if client_time.is_some() && body.is_empty() {
         return Ok(());
     }
     check_body(&request.command, body)

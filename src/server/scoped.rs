@@ -1,9 +1,9 @@
 //! Answers for clients with a scoped certificate, which restricts them to a directory, to reading, or both.
 //!
 //! [`Subtree`](keelfs_fs::Subtree) shows such a client its directory as the whole tree. For example, the certificate is
-//! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first
-//! *admitted*, which checks that it stays within `/app`, and then goes to the ordinary [`Server`]. This file also
-//! decides about all other requests: its `match` is exhaustive, and refuses what is not clearly harmless.
+//! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first checked to
+//! stay within `/app`, and then goes to the ordinary [`Server`]. This file also decides about all other requests: its
+//! `match` is exhaustive, and refuses what is not clearly harmless.
 //!
 //! Decisions:
 //!
@@ -15,13 +15,13 @@
 //!   runs as a long computation ([`compute`]).
 //! * A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
 //!   so all nodes know the owner.
-//! * A deleted file that is still open has no path, so no check can tell whether it lies within the directory. Instead,
-//!   the node remembers which files a certificate has used, and in which version. Cost: the mount loses such a file
-//!   when it moves to another node.
-//! * A certificate can read and end only the views that it has kept. All scoped certificates together get half of the
-//!   views, so that they cannot prevent the backup of the whole tree.
+//! * An orphan, a deleted file that is still open, has no path by which a check could tell that it lies within the
+//!   directory. So the node remembers which files a certificate has used, and in which version, and allows only these
+//!   as orphans. Cost: other nodes do not know this, so the mount loses such a file when it moves to another node.
+//! * A certificate can read and end only the views that it has kept. A node keeps a limited number of views. All scoped
+//!   certificates together get half of them, so that they cannot prevent the backup of the whole tree.
 
-use super::requests::{Server, no_blockers, respond};
+use super::requests::{Server, UNKNOWN_DEPENDENCIES, no_blockers, respond};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -40,6 +40,9 @@ use std::time::Instant;
 
 /// The most used files that are remembered, for all scoped certificates together.
 const USED_MAX: usize = 65_536;
+
+/// No session has this number. Requests use it to say "no session".
+const NO_SESSION: SessionId = SessionId(0);
 
 /// The number that identifies a certificate.
 type CertificateId = u64;
@@ -88,12 +91,12 @@ struct ScopedClient<'a> {
     scoped: &'a ScopedServer,
     scope: &'a Limit,
     certificate: CertificateId,
-    /// The session whose delegation the client claims to hold; 0: none. The claim is not checked, because a false claim
-    /// only gives this client old answers.
+    /// The session whose delegation the client claims to hold, or [`NO_SESSION`]. The client's reads do not wait for
+    /// that delegation. The claim is not checked, because a false claim only gives this client old answers.
     holder: SessionId,
 }
 
-/// For [`State::subtree`], where the client needs no access to deleted files.
+/// [`State::subtree`] takes a function that says which orphans the client may use. This one allows none.
 fn no_orphans(_: Ino, _: LogIndex) -> bool {
     false
 }
@@ -102,13 +105,14 @@ impl ScopedClient<'_> {
     /// Answer one request. Returns the response and its body. `Err` is the reason for refusing the whole message.
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.scoped.server;
-        let (request, heard) = request.without_time();
+        // A command may come with the newest cluster time that the client knows, by which the leader refuses late ones.
+        let (request, client_time) = request.without_time();
         let response = match request {
             // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
-                let tried = self.submit(request, body, heard, deadline(wait_ms)).await;
+                let tried = self.submit(request, body, client_time, deadline(wait_ms)).await;
                 let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
-                return Ok((respond::<Submit>(executed), server.time()));
+                return Ok((respond::<Submit>(executed), server.time_as_body()));
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
                 respond::<RunQuery>(self.query(&query, freshness, deadline(wait_ms)).await)
@@ -116,11 +120,12 @@ impl ScopedClient<'_> {
             Request::Flush(flush) => respond::<Flush>(self.flush(flush, body).await),
             Request::ReadFile(read) => return Ok(self.read(read).await),
             Request::AwaitEvents(watch) => {
-                return Ok(server.answer(None, self.restrict_watch(watch).into(), body).await);
+                return Ok(self.pass_on(self.restrict_watch(watch).into(), body).await);
             }
 
             // These responses omit what the client must not learn about the rest of the cluster.
             Request::GetCapacity(GetCapacity { wait_ms }) => {
+                // The total would reveal how much the cluster stores, so the free space stands in for it.
                 let Capacity { free_bytes, .. } = server.inner.reader.capacity(deadline(wait_ms)).await;
                 respond::<GetCapacity>(Ok(Capacity { total_bytes: free_bytes, free_bytes }))
             }
@@ -131,18 +136,19 @@ impl ScopedClient<'_> {
                 return Ok(server.respond_with_roster(redacted_roster(server.inner.replica.roster())).await);
             }
 
-            // A request for the session of another certificate gets an empty response. A client does get the numbers of
-            // its own session's orphans, because their space is freed only when all sessions have answered.
+            // A request for the session of another certificate gets an empty response.
             Request::GetOrphans(GetOrphans { session, .. }) if !self.owns(session) => {
                 respond::<GetOrphans>(Ok(Vec::new()))
             }
             Request::ReportOpenFiles(report) if !self.owns(report.session) => respond::<ReportOpenFiles>(Ok(())),
             Request::AwaitLocks(wait) if !self.owns(wait.session) => {
-                // No session has the number 0, so the list is empty, as for a session that has ended.
-                return Ok(server.answer(None, AwaitLocks { session: SessionId(0), ..wait }.into(), body).await);
+                // Ask for no session instead. The list is then empty, as for a session that has ended.
+                return Ok(self.pass_on(AwaitLocks { session: NO_SESSION, ..wait }.into(), body).await);
             }
 
-            // These requests are harmless, except for the cases above.
+            // These requests are harmless, except for the cases above. `GetOrphans` does reveal the numbers of orphans
+            // outside the directory. That is necessary, because an orphan is freed only when all sessions have reported
+            // that they do not use it.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
             | Request::MayRest(_)
@@ -151,14 +157,15 @@ impl ScopedClient<'_> {
             | Request::GetStatus(_)
             | Request::GetRoster(_)
             | Request::GetFormat(_)
-            | Request::GetClock(_) => return Ok(server.answer(None, request, body).await),
+            | Request::GetClock(_) => return Ok(self.pass_on(request, body).await),
 
             // A client can use only its own views.
             Request::KeepView(keep) => self.keep_view(keep).await,
             Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),
+            // The query for the attributes succeeds only for an own view, and a file within the directory.
             Request::ReadView(read) => match self.query_view(read.at, &Query::Attributes { ino: read.range.ino }) {
-                Ok(_) => return Ok(server.answer(None, read.into(), body).await),
+                Ok(_) => return Ok(self.pass_on(read.into(), body).await),
                 Err(refusal) => respond::<ReadView>(Ok(Err(refusal))),
             },
 
@@ -170,14 +177,15 @@ impl ScopedClient<'_> {
             | Request::GetActivity(_)
                 if self.sees_all() =>
             {
-                return Ok(server.answer(None, request, body).await);
+                return Ok(self.pass_on(request, body).await);
             }
 
             // All other requests are refused.
             Request::ChangeMembers(_) => respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>(
                 "the certificate of this client does not allow it".into(),
             ))),
-            // After this refusal the client caches nothing, as with nodes of earlier releases.
+            // These requests are about leases. Their whole message is refused, as by a node of an earlier release that
+            // does not know them. The client then caches nothing.
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a scoped certificate keep no answers");
             }
@@ -202,6 +210,12 @@ impl ScopedClient<'_> {
         Ok((response, Bytes::new()))
     }
 
+    /// Let the ordinary server answer a request, without further checks.
+    async fn pass_on(&self, request: Request, body: Bytes) -> (Response, Bytes) {
+        let from_node = None;
+        self.scoped.server.answer(from_node, request, body).await
+    }
+
     /// Whether the scope is the whole tree, so that the certificate only forbids changes.
     fn sees_all(&self) -> bool {
         self.scope.path == b"/"
@@ -209,11 +223,14 @@ impl ScopedClient<'_> {
 
     /// Translate a request for events from the client's directory to the whole tree.
     fn restrict_watch(&self, watch: AwaitEvents) -> AwaitEvents {
+        // Join the two paths: watching `/logs` within the scope `/app` means watching `/app/logs`.
         let is_slash = |byte: &u8| *byte == b'/';
         let names = self.scope.path.split(is_slash).chain(watch.path.split(is_slash));
         let path = names.filter(|name| !name.is_empty()).flat_map(|name| [b"/", name].concat()).collect();
-        // If a client could leave out any session, the missing events would show who has made them.
-        let except = if self.owns(watch.except) { watch.except } else { SessionId(0) };
+
+        // The events that the session `except` has caused are left out. A client may name only its own session there.
+        // Otherwise it could tell from the missing events which session has made which change.
+        let except = if self.owns(watch.except) { watch.except } else { NO_SESSION };
         AwaitEvents { path, except, ..watch }
     }
 
@@ -228,12 +245,13 @@ impl ScopedClient<'_> {
     /// Remember that the client has seen or written this version of a file.
     fn remember(&self, Attributes { ino, nlink, version, .. }: &Attributes) {
         // A client that has seen a file as deleted may also see all later versions, because only those who have the
-        // file open can still change it.
+        // file open can still change it. So such a file is remembered with the highest possible version.
         const DELETED: LogIndex = LogIndex(u64::MAX);
         let key = (self.certificate, *ino);
         let seen = if *nlink == 0 { DELETED } else { *version };
 
-        // Replies may come in another order than the changes were made.
+        // Replies may come in another order than the changes were made, so an older version must not replace a later
+        // one. `DELETED` is no real version, and may be replaced.
         let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
         if !knows_later_version {
             self.scoped.used.insert(key, seen);
@@ -249,8 +267,10 @@ impl ScopedClient<'_> {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
+        // The delegations that must end before the query can be answered.
         let blockers = |state: &State| {
-            // Without delegations, only the test of a lock can be blocked: by the courtesy of a silent mount.
+            // Without delegations, only the test of a lock may have to wait: for a silent mount that holds the lock,
+            // and whose session is extended until somebody needs that lock.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
@@ -261,6 +281,7 @@ impl ScopedClient<'_> {
         };
 
         let answer = self.scoped.server.with_state(freshness, until, blockers, evaluate).await?;
+        // Remember a file of the live tree, in case it is deleted while the client has it open.
         if let Ok(Answer::Attributes(attributes)) = &answer
             && attributes.ino.snapshot().is_none()
         {
@@ -269,8 +290,8 @@ impl ScopedClient<'_> {
         Ok(answer)
     }
 
-    /// The delegations to recall if the client's directory does not exist. Its creation may still be in a holder's
-    /// queue.
+    /// The delegations that must end if the client's directory does not exist. A mount with write-behind may have
+    /// created the directory, and still have that change in its queue.
     fn blockers_of_root(&self, state: &State) -> Vec<fs::Blocked> {
         state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.holder)
     }
@@ -282,6 +303,8 @@ impl ScopedClient<'_> {
         // This query succeeds only for a file within the directory.
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
+            // The client knows its own directory by the root's number. To the ordinary server, that number would mean
+            // the root of the whole tree, so the read is not passed on.
             Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
                 return refused(Ok(Err(Refusal::IsDirectory)));
             }
@@ -291,8 +314,9 @@ impl ScopedClient<'_> {
         }
 
         let request = Request::from(read).with_holder(self.holder);
-        let (response, body) = self.scoped.server.answer(None, request, Bytes::new()).await;
+        let (response, body) = self.pass_on(request, Bytes::new()).await;
 
+        // Check again. This node's current state is at least as new as the one that was read, so there is no waiting.
         match self.query(&attributes, Freshness::Nearest, Instant::now()).await {
             Ok(Ok(_)) => (response, body),
             _ => refused(Ok(Err(Refusal::NoSuchInode))),
@@ -312,6 +336,7 @@ impl ScopedClient<'_> {
         // Forget the views that the node has ended by itself.
         scoped_views.retain(|(_, index)| all_views.contains(*index));
         if scoped_views.len() >= VIEWS_MAX / 2 {
+            // The new view exceeds the share. Give it up, and respond as a node with too many views does.
             all_views.end(at);
             return Response::View(None);
         }
@@ -328,6 +353,7 @@ impl ScopedClient<'_> {
         Some(at)
     }
 
+    /// Answer a query from a view. A view of another certificate is refused like one that has ended: as `SessionEnded`.
     fn query_view(&self, at: LogIndex, query: &Query) -> Result<Answer, Refusal> {
         let is_own = self.scoped.views.lock().contains(&(self.certificate, at));
         if !is_own {
@@ -344,39 +370,44 @@ impl ScopedClient<'_> {
         &self,
         request: fs::Request,
         body: Bytes,
-        heard: Option<fs::ClusterTime>,
+        client_time: Option<fs::ClusterTime>,
         until: Instant,
     ) -> Tried<Reply> {
         let server = &self.scoped.server;
         if self.scope.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
-        if request.session != SessionId(0) && !self.owns_once_applied(request.session, until).await? {
-            return Ok(Err(Refusal::SessionEnded));
+        if request.session != NO_SESSION {
+            let is_own_session = self.owns_once_applied(request.session, until).await?;
+            if !is_own_session {
+                return Ok(Err(Refusal::SessionEnded));
+            }
         }
 
         let command = match request.command {
             Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
-            command => match self.admit(&command, until).await? {
+            command => match self.restrict_command(&command, until).await? {
                 Ok(command) => command,
                 Err(refusal) => return Ok(Err(refusal)),
             },
         };
-        Ok(match server.submit(fs::Request { command, ..request }, body, heard, until).await? {
+        Ok(match server.submit(fs::Request { command, ..request }, body, client_time, until).await? {
             Ok(Reply::Attributes(attributes)) => Ok(Reply::Attributes(self.shown(attributes, until).await)),
             outcome => outcome,
         })
     }
 
-    /// Pass on the queued entries of write-behind. The node only adds the client's directory to each grant. The state
-    /// machine then grants only what lies within that directory, and lets queued changes use nothing else.
+    /// Pass on the queued entries of a mount with write-behind. They are not checked here. The node only adds the
+    /// client's directory to each *grant*, the entry that asks for a delegation. The state machine then delegates only
+    /// what lies within that directory, and lets the queued changes use nothing else.
     async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::DelegationStatus>> {
         let server = &self.scoped.server;
         let until = deadline(flush.wait_ms);
         if self.scope.read_only {
             return Ok(Err(Refusal::ReadOnly));
         }
-        if !self.owns_once_applied(flush.session, until).await? {
+        let is_own_session = self.owns_once_applied(flush.session, until).await?;
+        if !is_own_session {
             return Ok(Err(Refusal::SessionEnded));
         }
 
@@ -384,7 +415,8 @@ impl ScopedClient<'_> {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
                 // The client may delete a file that it has created, before any query has shown the file to this node.
-                // So the file is remembered now, with the version 0, which counts only within the client's directory.
+                // So each created file is remembered now, with the version 0. That version gives access to an orphan
+                // only if the orphan was deleted within the client's directory.
                 QueuedStep::Changes(changes) => {
                     for ino in changes.iter().filter_map(|change| change.made) {
                         self.scoped.used.insert((self.certificate, ino), LogIndex(0));
@@ -397,33 +429,36 @@ impl ScopedClient<'_> {
         server.flush(flush, body, is_forwarded).await
     }
 
-    /// The inode of the client's directory; 0 if that directory does not exist.
+    /// The inode of the client's directory. If that directory does not exist, the result is 0: no inode has this
+    /// number, so nothing lies within it.
     async fn root_inode(&self, until: Instant) -> Result<Ino, TryError> {
         let find_root = |state: &Arc<State>| {
             let root = state.subtree(&self.scope.path, &no_orphans).map_or(Ino(0), |subtree| subtree.root());
-            (root, None)
+            (root, UNKNOWN_DEPENDENCIES)
         };
         self.scoped.server.with_state(Freshness::Linearizable, until, no_blockers, find_root).await
     }
 
     /// Check that a command stays within the client's directory, and translate it for the whole tree.
-    async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {
+    async fn restrict_command(&self, command: &Command, until: Instant) -> Tried<Command> {
         let may_use_orphan = |ino, version| self.has_used(ino, version);
-        let admit =
+        let check_and_translate =
             |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
+        // The renewal of a session works even without the client's directory, and so need not wait for its creation.
         let needs_root = !matches!(command, Command::KeepAlive { .. });
         let blockers = |state: &State| {
             let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
             if lacks_root { self.blockers_of_root(state) } else { Vec::new() }
         };
-        self.scoped.server.with_state(Freshness::Linearizable, until, blockers, admit).await
+        self.scoped.server.with_state(Freshness::Linearizable, until, blockers, check_and_translate).await
     }
 
     /// The attributes of a reply, as the client may see them. For example, only the links within its directory count.
     async fn shown(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
         let replica = &self.scoped.server.inner.replica;
-        // The reply comes from the leader, and this node may not have the new names of the file yet.
+        // To count the links of a file with several names, this node must know these names. The reply comes from the
+        // leader, so wait until this node has applied the file's last change too.
         if attributes.kind != FileKind::Directory && attributes.nlink > 1 {
             replica.wait_applied(attributes.change, until).await;
         }
@@ -460,7 +495,8 @@ impl ScopedClient<'_> {
     }
 }
 
-/// The part of a node's status that a client needs. It omits how much the node stores, and where.
+/// The part of a node's status that a client needs. The fields that say how much the node stores, and where, are zero
+/// or empty.
 fn redacted_status(status: NodeStatus) -> NodeStatus {
     let NodeStatus { cluster, node, address, version, replica, .. } = status;
     let ReplicaStatus { role, term, leader, free_bytes, storage_full, .. } = replica;
@@ -479,7 +515,8 @@ fn redacted_status(status: NodeStatus) -> NodeStatus {
     }
 }
 
-/// The part of a roster that a client needs when its node fails: the addresses of the nodes, and which of them respond.
+/// The part of a roster, the list of members, that a client needs when its node fails: the addresses of the nodes, and
+/// which of them respond. The fields about their starts and their logs are zero or empty.
 fn redacted_roster(roster: Roster) -> Roster {
     let redact = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
     let nodes = roster.nodes.into_iter().map(|(node, entry)| (node, redact(entry))).collect();

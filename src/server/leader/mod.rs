@@ -1,7 +1,8 @@
-//! Requests of this node to the leader: to propose a command or queued entries, and to get a read index.
+//! Requests of this node to the leader: to propose a command, to propose the *queued entries* of a mount with
+//! write-behind, and to get a *read index*, which covers every completed change.
 //!
 //! If this node leads, a request goes to its own replica, and otherwise through a connection. Each function makes one
-//! try. Only clients repeat requests.
+//! *try*. Only clients repeat requests.
 //!
 //! Decision: a try ends as soon as another leader is known, not only when its time is up. For example, this node has
 //! forwarded a write to node 1, whose process is then paused with its connections open. Node 2 is elected. The try
@@ -35,11 +36,13 @@ const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_IN
 
 /// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
+    /// Propose a command, unless it is *late*: `client_time`, the newest cluster time that its client knows, is too
+    /// old.
     fn propose(
         &self,
         request: fs::Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
     /// `confirmed`: a majority must confirm that this replica leads, even if it is trusted.
     fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
@@ -53,9 +56,9 @@ impl Proposer for Replica {
         &self,
         request: fs::Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send {
-        self.propose_unless_late(request, body, heard)
+        self.propose_unless_late(request, body, client_time)
     }
     async fn read_index(&self, confirmed: bool) -> Result<LogIndex, TryError> {
         if confirmed { self.confirmed_index().await } else { Replica::read_index(self).await }
@@ -73,12 +76,13 @@ pub(crate) struct LeaderClient<P> {
     /// The id of this node.
     own: NodeId,
     replica: P,
+    /// The connections to other nodes.
     pub(crate) links: Links,
 }
 
 impl<P: Proposer> LeaderClient<P> {
     pub(crate) fn new(own: Identity, replica: P) -> LeaderClient<P> {
-        // Only nodes have a replica; 0 is no node id.
+        // `own.node` is `None` only for a client, and a client has no replica. So the default, 0, is never used.
         LeaderClient { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
     }
 
@@ -87,28 +91,32 @@ impl<P: Proposer> LeaderClient<P> {
         *self.replica.leader().borrow() == Some(self.own)
     }
 
-    /// Have the leader propose a command. `heard` is the newest cluster time that the command's client knows. `cut_off`
-    /// resolves when this node no longer hears of any leader, which ends the try.
+    /// Have the leader propose a command. `client_time` is the newest cluster time that the command's client knows.
+    /// `cut_off` resolves when this node has lost contact with any leader, which ends the try.
     pub(crate) async fn propose(
         &self,
         request: fs::Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
         deadline: Instant,
         cut_off: impl Future<Output = ()>,
     ) -> Result<Outcome, TryError> {
+        // Until a leader is known, the command has certainly not been proposed.
         let mut cut_off = pin!(cut_off.fuse());
         let leader = tokio::select! {
             leader = self.wait_for_leader(deadline) => leader?,
             () = &mut cut_off => return Err(TryError::NoMajority),
         };
+
         let proposed = match self.remote_address(leader)? {
-            None => Either::Left(self.replica.propose(request, body, heard)),
+            None => Either::Left(self.replica.propose(request, body, client_time)),
             Some(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::of(&body) };
-                Either::Right(self.propose_at(to, request, body, heard, deadline))
+                Either::Right(self.propose_at(to, request, body, client_time, deadline))
             }
         };
+
+        // From here on, the leader may have the command. So a try that is given up has an unknown outcome.
         let outcome = tokio::select! {
             outcome = self.while_leader_is(leader, deadline, proposed) => outcome,
             () = cut_off => Err(TryError::Unknown),
@@ -122,22 +130,25 @@ impl<P: Proposer> LeaderClient<P> {
         to: Destination,
         request: fs::Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
         deadline: Instant,
     ) -> Result<Outcome, TryError> {
         let propose = Propose { request, wait_ms: wait_ms(deadline) };
-        let request: Request = match heard {
-            Some(heard) => TimelyPropose { propose, heard }.into(),
+        let request: Request = match client_time {
+            Some(time) => TimelyPropose { propose, heard: time }.into(),
             None => propose.into(),
         };
         let message = match request.message(body) {
             Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
+            // The command cannot be encoded, or is too large for a request.
             _ => return Ok(Err(Refusal::Invalid)),
         };
         let sent = self.links.call(to, message, deadline).await;
+        // Without a response, the outcome is unknown, unless the request has certainly not arrived.
         let (response, _) = sent.map_err(|error| lost(&error))?;
         match Propose::from_response(response) {
-            // The leader may have stopped after it had sent the entry to other nodes.
+            // The leader's storage has failed, or it has stopped. It may have sent the entry to other nodes before
+            // that, so the command may still be executed.
             Err(TryError::Stopped { .. } | TryError::Unreadable { .. }) => Err(TryError::Unknown),
             outcome => outcome,
         }
@@ -174,9 +185,10 @@ impl<P: Proposer> LeaderClient<P> {
         };
         let index = self.while_leader_is(leader, deadline, requested).await;
         match self.delay_if_unreachable(leader, deadline, index).await {
+            Ok(index) => Ok(index),
+            // The client must learn if this node has stopped. If another node has, a new try may find its successor.
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
-            index => index,
         }
     }
 
@@ -191,7 +203,8 @@ impl<P: Proposer> LeaderClient<P> {
         Ok(index)
     }
 
-    /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader does not answer.
+    /// Ask the leader for the bytes that the disks of a majority have space for. `None`: this node leads, or the leader
+    /// is unknown or does not answer.
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
         let Ok(Some(address)) = self.remote_address(leader) else { return None };
@@ -232,8 +245,9 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// Return `result`. But if it says that the leader was unreachable, first wait for another leader. The client's
-    /// next try then comes right after the election, instead of after one of the client's growing pauses.
+    /// Return `result`. But if it says that the leader was unreachable, first wait for the election of another leader.
+    /// A client pauses ever longer between failed tries, and could be in a long pause when the election ends. With this
+    /// wait, its next try comes right after the election.
     async fn delay_if_unreachable<T>(
         &self,
         leader: NodeId,
@@ -241,7 +255,8 @@ impl<P: Proposer> LeaderClient<P> {
         result: Result<T, TryError>,
     ) -> Result<T, TryError> {
         if matches!(result, Err(TryError::Unavailable(Unavailable::Unreachable))) {
-            // The client must still learn that nothing was proposed, and have time for another node.
+            // Use at most half of the remaining time. The client must still get this response, which says that nothing
+            // was proposed, and have time to try another node.
             let time = ELECTION_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
             let _ = timeout(time, self.until_replaced(leader)).await;
         }
@@ -254,6 +269,7 @@ impl<P: Proposer> LeaderClient<P> {
         let is_other = |known: &Option<NodeId>| known.is_some_and(|known| known != node);
         let has_replica_stopped = leader.wait_for(is_other).await.is_err();
         if has_replica_stopped {
+            // A stopped replica learns of no further leader. The caller's deadline ends the wait.
             pending().await
         }
     }
