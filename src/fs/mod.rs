@@ -39,6 +39,7 @@ mod commands;
 pub mod fragmentation;
 mod interface;
 mod queries;
+mod released;
 mod shadow;
 mod state;
 #[cfg(test)]

@@ -402,11 +402,3 @@ fn names_in(command: &Command) -> impl Iterator<Item = (Ino, &Name)> {
         _ => None,
     })
 }
-
-// Earlier names, kept for programs that use the library.
-impl State {
-    #[doc(hidden)]
-    pub fn receipt(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
-        self.delegation_status(session, asked)
-    }
-}

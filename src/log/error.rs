@@ -51,14 +51,6 @@ impl StorageError {
     }
 }
 
-// Earlier names, kept for programs that use the library.
-impl StorageError {
-    #[doc(hidden)]
-    pub fn again(&self) -> StorageError {
-        self.duplicate()
-    }
-}
-
 /// Whether an error means that the disk or a quota is full, as opposed to a failing disk.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

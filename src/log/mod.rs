@@ -58,6 +58,7 @@ mod error;
 mod options;
 mod read;
 mod recovery;
+mod released;
 mod segment;
 mod sidecar;
 mod snapshots;

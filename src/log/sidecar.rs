@@ -73,29 +73,6 @@ fn checksum(length: [u8; 4], content: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&length), content).to_le_bytes()
 }
 
-// Earlier names, kept for programs that use the library.
-impl Log {
-    #[doc(hidden)]
-    pub fn note(&self) -> Option<Bytes> {
-        self.read_clock_file()
-    }
-
-    #[doc(hidden)]
-    pub fn write_note(&self, content: &[u8], durable: bool) -> io::Result<()> {
-        self.write_clock_file(content, durable)
-    }
-
-    #[doc(hidden)]
-    pub fn named_note(&self, name: &str) -> Option<Bytes> {
-        self.read_sidecar(name)
-    }
-
-    #[doc(hidden)]
-    pub fn write_named_note(&self, name: &str, content: &[u8], durable: bool) -> io::Result<()> {
-        self.write_sidecar(name, content, durable)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::{Options, Threading};

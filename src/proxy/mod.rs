@@ -33,6 +33,7 @@
 pub mod ask;
 mod behind;
 mod client;
+mod released;
 mod session;
 mod transaction;
 
@@ -580,18 +581,6 @@ impl Proxy {
         if closed.is_err() {
             tracing::warn!("could not end session {} in time: it expires", session.id.0);
         }
-    }
-}
-
-/// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-impl Proxy {
-    pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
-        self.enable_cache(bytes_max, on_drop);
-    }
-
-    pub fn hold_answers(&self) -> Option<CacheGuard<'_>> {
-        self.hold_cache()
     }
 }
 

@@ -41,6 +41,7 @@ mod members;
 mod parts;
 mod peers;
 mod recover;
+mod released;
 mod repair;
 mod replica;
 mod start;

@@ -115,21 +115,3 @@ impl State {
         self.delegations.blocked(holder, cause).or(courtesy)
     }
 }
-
-// Earlier names, kept for programs that use the library.
-impl State {
-    #[doc(hidden)]
-    pub fn allows_rest(&self) -> bool {
-        self.allows_idling()
-    }
-
-    #[doc(hidden)]
-    pub fn may_rest(&self, session: SessionId) -> bool {
-        self.may_idle(session)
-    }
-
-    #[doc(hidden)]
-    pub fn resting_sessions(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
-        self.sessions_that_may_idle()
-    }
-}

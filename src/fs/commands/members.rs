@@ -161,11 +161,3 @@ impl State {
         }
     }
 }
-
-// Earlier names, kept for programs that use the library.
-impl State {
-    #[doc(hidden)]
-    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
-        self.check_start(node, start)
-    }
-}

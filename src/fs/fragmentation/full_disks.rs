@@ -56,11 +56,3 @@ impl RewritePolicy<'_> {
         (frees_enough && !self.state.is_in_snapshot(index)).then_some(Candidate { used_share, index, used_bytes })
     }
 }
-
-// Earlier names, kept for programs that use the library.
-impl RewritePolicy<'_> {
-    #[doc(hidden)]
-    pub fn relief(&self, last: LogIndex, budget: u64) -> Vec<Rewrite> {
-        self.rewrites_for_full_disks(last, budget)
-    }
-}

@@ -252,21 +252,3 @@ fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
     let copied_entries = removed_since.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());
     copied_entries.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
 }
-
-// Earlier names, kept for programs that use the library.
-impl State {
-    #[doc(hidden)]
-    pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
-        self.fill_verdict(command, are_disks_full)
-    }
-
-    #[doc(hidden)]
-    pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
-        self.deletion_for_full_disks()
-    }
-
-    #[doc(hidden)]
-    pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
-        self.deletion_for_full_disks_with(lengths)
-    }
-}

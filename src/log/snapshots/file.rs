@@ -457,24 +457,3 @@ impl SnapshotInput {
         Ok(())
     }
 }
-
-// Earlier names, kept for programs that use the library.
-impl StagedSnapshot {
-    #[doc(hidden)]
-    pub fn what(&self) -> &SnapshotId {
-        self.id()
-    }
-
-    #[doc(hidden)]
-    pub fn place(self) -> Result<u64, StorageError> {
-        self.publish()
-    }
-}
-
-// Earlier names, kept for programs that use the library.
-impl SnapshotReader {
-    #[doc(hidden)]
-    pub fn what(&self) -> SnapshotId {
-        self.id()
-    }
-}

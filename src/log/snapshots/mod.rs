@@ -182,11 +182,3 @@ impl Log {
         verified
     }
 }
-
-// Earlier names, kept for programs that use the library.
-impl Log {
-    #[doc(hidden)]
-    pub fn reach(&self) -> u64 {
-        self.highest_index()
-    }
-}

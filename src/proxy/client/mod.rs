@@ -589,14 +589,6 @@ impl Client {
     }
 }
 
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-impl Client {
-    pub fn is_limited(&self) -> bool {
-        self.is_scoped()
-    }
-}
-
 /// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
 /// linearizable read, so the caller gets the same guarantee by asking again with [`Freshness::Linearizable`].
 fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {

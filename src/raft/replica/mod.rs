@@ -48,7 +48,7 @@ use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::ELECTION_TIMEOUT_MAX;
 use keelfs_fs::{ClusterTime, LogIndex, NodeStart, Piece, Sequence, SessionId, SnapshotCommand, State};
 use keelfs_log::{Log, StorageError};
-use keelfs_net::{AdmissionCheck, NodeAddress, NodeId, Start};
+use keelfs_net::{AdmissionCheck, NodeId, Start};
 use keelfs_protocol::{Comparison, Member, ReplicaStatus, TryError};
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::{RaftMetrics, ReadPolicy};
@@ -505,24 +505,4 @@ fn concatenate(log: &Log, pieces: Vec<Piece>) -> Option<Bytes> {
 /// The leader that openraft's metrics name. They may still name this node when it no longer leads, which gives `None`.
 pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
-}
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-impl Replica {
-    pub fn going_on(&self) -> Result<(), TryError> {
-        self.check_running()
-    }
-
-    pub fn own_place(&self) -> Option<NodeAddress> {
-        self.own_address()
-    }
-
-    pub fn places(&self) -> BTreeMap<NodeId, NodeAddress> {
-        self.member_addresses()
-    }
-
-    pub fn start_noted(&self) -> NodeStart {
-        self.node_start()
-    }
 }

@@ -113,14 +113,6 @@ impl Replica {
     }
 }
 
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-impl Replica {
-    pub fn rewrite_worn_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
-        self.defragment_files(mode)
-    }
-}
-
 /// What a leader remembers between its rewrites. The next leader begins anew.
 struct Rewriter<'a> {
     replica: &'a Replica,
