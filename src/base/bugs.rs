@@ -1,21 +1,22 @@
 //! Deliberate bugs that verify the tests: each is an error that systems like this one have had, and some test must
 //! detect it.
 //!
-//! For example, with [`Bug::NoDedup`] a retried request is executed twice. If the simulation still passed, it would be
-//! too weak to find such an error.
+//! For example, with [`Bug::NoDedup`] a retried request is executed twice. The *simulation* is a test that runs a whole
+//! cluster with random faults. If it still passed with that bug, it would be too weak to find such an error.
 //!
-//! Only the cargo feature `bugs` compiles the bugs in. Without the feature, [`is_enabled`] is always `false`. With it,
-//! the environment variable `KEELFS_BUG` selects one bug for the lifetime of the process, so even `fs` remains a
-//! function of its arguments. Only `tests/run/sim --bugs` enables the feature, and runs the simulation with each bug.
+//! Only the cargo feature `bugs` compiles the bugs in, and only `tests/run/sim --bugs` enables that feature, to run the
+//! simulation with each bug. Without the feature, [`is_enabled`] is always `false`. With it, the environment variable
+//! `KEELFS_BUG` selects one bug. The selection never changes within a process, so the state machine stays
+//! deterministic.
 
-/// An error that can be enabled.
+/// A deliberate bug. The comment of each variant describes the wrong behaviour that the bug causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A retried request is executed again.
     NoDedup,
     /// A linearizable read is answered from the local state, without confirmation by the leader.
     LocalRead,
-    /// The log reports a batch as durable without syncing it.
+    /// The log reports a batch of entries as durable without syncing it.
     AcknowledgeBeforeSync,
     /// The log reports a vote as durable without syncing it.
     VoteNotSynced,
@@ -23,37 +24,38 @@ pub enum Bug {
     WallClockExpiry,
     /// An expiry that the leader proposed removes the file even if its deadline was renewed in the meantime.
     ExpiryWithoutRecheck,
-    /// Directory entries are not listed in the order of their cookies.
+    /// Directory entries are not listed in the order of their cookies, the numbers by which a client resumes a listing.
     UnorderedReaddir,
-    /// Has no effect, and remains only because its name was released. openraft lets no leader continue its term after a
-    /// restart.
+    /// Has no effect, because openraft lets no leader continue its term after a restart. The variant remains only for
+    /// programs that use the library.
     RestoredLeader,
     /// The expected version is checked when a change is proposed, not when it is applied.
     CasNotAtomic,
     /// A name is removed even if it refers to another inode than the proposer saw.
     UnlinkWithoutCheck,
-    /// Damaged records that were acknowledged are taken for a torn write and truncated.
+    /// At its start, a node mistakes damaged records that it had acknowledged for an interrupted write, and truncates
+    /// them.
     TruncatedDamage,
     /// A leader is trusted although no majority has responded to it recently.
     TrustWithoutMajority,
     /// A restarted voter votes at once, although it may have promised a leader not to.
     VoteAfterRestart,
-    /// A leader transfers its leadership while its leases last.
+    /// A leader transfers its leadership before the leases that it has granted have ended.
     TransferAtOnce,
     /// A committed entry becomes visible before the holders of leases have heard it.
     AnnouncedUnheard,
     /// The holder of a new lease answers before it has applied the entries that were visible before the lease.
     LeaseWithoutFirst,
-    /// A node reports entries as heard before its clients have dropped what they touch.
+    /// A node reports entries as heard before its clients have dropped the cached answers that the entries touch.
     HeardBeforeClients,
-    /// The holder of a lease answers although an entry that it has heard is missing.
+    /// A node with a lease answers from its state although it has not applied an entry that it has heard, and that
+    /// touches the answer.
     HeardNotAwaited,
-    /// A client caches an answer although an entry has outdated the answer on its way.
+    /// A client caches an answer although an entry has outdated the answer while it was in flight.
     KeptOvertaken,
-    /// A client drops the answers that its own change touches before it sends the change, but may cache them again at
-    /// once.
+    /// While its own change is in flight, a client caches answers that the change touches.
     WriterNotInvalidated,
-    /// A client that has lost its node keeps its answers under the next lease.
+    /// A client that has lost its node keeps its cached answers under the next lease.
     KeptFromEarlierLease,
     /// Leases continue after the machine has slept.
     LeaseOutlastsSleep,
@@ -61,44 +63,47 @@ pub enum Bug {
     SoleVoterAtOnce,
     /// The holder of a lock counts on the usual lifetime of a session, although it has chosen a shorter one.
     LockOutlastsSession,
-    /// A node that has installed a snapshot does not tell watchers that it lacks the events before it.
+    /// A node that has installed a Raft snapshot does not tell watchers that it lacks the events before that snapshot.
     HistoryWithGap,
     /// A transaction keeps its first step when the second one fails.
     TornTransaction,
     /// A node answers a query about an inode that is delegated to another client.
     ReadWithoutRecall,
-    /// When a directory is delegated, the cached answers that a name is missing there stay valid.
+    /// When a directory is delegated, other clients keep their cached answers that a name does not exist there.
     GrantWithoutMarker,
-    /// `fsync` does not wait for the queue of write-behind.
+    /// `fsync` on a mount with write-behind does not wait until the cluster has the queued changes.
     SyncWithoutWait,
     /// A client that has lost queued changes continues in a new session.
     LossIgnored,
     /// The log frees data that only a snapshot of the tree has.
     SnapshotDataFreed,
-    /// Defragmentation also replaces what was written after the leader had read the data.
+    /// Defragmentation puts its copy of the old data in place although a client has overwritten that data meanwhile.
     RewriteOvertakesWrite,
-    /// A read waits for a queued write only if the write contains its first byte.
+    /// With write-behind, a read waits for an overlapping queued write only if the write covers the read's first byte.
     ReadPassesWrite,
-    /// A client's own write outdates only the first of its blocks in the cache.
+    /// A client's own write invalidates only the first of the cached blocks that it changes.
     WrittenBlockKept,
-    /// The horizon, up to which witnesses free bodies, follows the entries that data nodes have acknowledged, and not
-    /// their Raft snapshots.
+    /// The *horizon*, the index up to which witnesses free bodies, is computed from the entries that data nodes have
+    /// acknowledged, instead of from their Raft snapshots.
     HorizonAtMatchedIndex,
-    /// A silent data node does not hold the horizon back.
+    /// The horizon advances without regard to a data node that is silent.
     HorizonSkipsSilentNode,
-    /// A witness tells a peer that no file refers to a body that it has freed.
+    /// When a peer asks a witness for a body that the witness has freed, the witness claims that no file needs the
+    /// body.
     FreedBodyCalledDead,
     /// A witness installs a Raft snapshot without the bodies above the horizon.
     InstallWithoutBodies,
-    /// The files in a directory still expire after it has left a folder for temporary files.
+    /// The files in a directory still expire after the directory was moved out of a folder for temporary files.
     ExpiryFollowsDirectory,
     /// A file in a folder for temporary files expires while it is locked.
     LockedFileExpires,
     /// A node that is too full to catch up keeps the data of files that were deleted in the meantime.
     FullNodeKeepsDeadBodies,
-    /// In a folder for temporary files with the word `unchanged`, a change does not renew the deadline.
+    /// In a folder for temporary files whose `default-ttl` has the word `unchanged`, a change of a file does not renew
+    /// the file's deadline.
     ChangedFileExpires,
-    /// A node that has applied the entries of an offered Raft snapshot acknowledges them before they are durable.
+    /// A node is offered a Raft snapshot whose entries it has already applied, and acknowledges that snapshot before
+    /// these entries are durable on its own disk.
     InstalledBeforeSync,
 }
 

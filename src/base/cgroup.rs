@@ -6,9 +6,10 @@
 use super::proc;
 use procfs_core::{ProcessCGroup, ProcessCGroups};
 
+/// The id of a container has so many hexadecimal digits.
 const CONTAINER_ID_DIGITS: usize = 64;
 
-/// The path of a thread's cgroup in the unified hierarchy.
+/// The path of the cgroup of the thread `tid` in the unified hierarchy (cgroup v2), which has the number 0.
 pub fn of(tid: u32) -> Option<String> {
     memberships(tid).find(|cgroup| cgroup.hierarchy == 0).map(|cgroup| cgroup.pathname)
 }
@@ -19,12 +20,14 @@ pub fn all_of(tid: u32) -> Vec<String> {
 }
 
 fn memberships(tid: u32) -> impl Iterator<Item = ProcessCGroup> {
-    proc::parse::<ProcessCGroups>(tid, "cgroup").into_iter().flatten()
+    proc::parse::<ProcessCGroups>(tid, "cgroup").unwrap_or(ProcessCGroups(Vec::new())).into_iter()
 }
 
-/// The id of the container whose cgroup has this name. All OCI engines put the id into that name.
+/// The id of the container whose cgroup has this name, as in `libpod-ID.scope`. All OCI engines put the id into the
+/// name. `None` if the cgroup is not that of a container.
 pub fn container_id(name: &str) -> Option<&str> {
-    // Podman and CRI-O also name the cgroups of their monitor and of their health checks after the container.
+    // Podman and CRI-O also put the id into the names of cgroups that are outside the container, such as those of the
+    // container's monitor process, conmon, and of its health checks.
     let is_outside_container = name.contains("conmon") || name.ends_with(".service") || name.ends_with(".mount");
     if is_outside_container {
         return None;
@@ -32,8 +35,9 @@ pub fn container_id(name: &str) -> Option<&str> {
     name.split(|letter: char| !letter.is_ascii_hexdigit()).find(|digits| digits.len() == CONTAINER_ID_DIGITS)
 }
 
-/// Whether the path is that of a service or a container, and not that of a login or of the whole machine. Rootless
-/// containers are in the slice of their user.
+/// Whether the cgroup with this path belongs to a service or a container, and not to a login or the whole machine.
+///
+/// Logins are below `user.slice`. But rootless containers are there too, so containers are recognized by their id.
 pub fn is_service(path: &str) -> bool {
     let is_container = path.split('/').any(|name| container_id(name).is_some());
     let is_system_service = path != "/" && !path.contains("/user.slice/");

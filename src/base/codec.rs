@@ -1,10 +1,14 @@
 //! Encoding and decoding of values. The only user of bincode.
 //!
-//! Callers store a format version beside each value (in a record, frame or snapshot). Decoding fails on trailing bytes,
-//! and after [`VALUE_BYTES_MAX`] of decoded numbers and strings. That limit is fixed: it does not shrink with the
-//! input, and the collections that hold the values can take more memory.
+//! An encoded value does not describe its own layout. So callers store a format version beside it, in the record of the
+//! log, the network frame or the Raft snapshot that contains the value.
 //!
-//! bincode is no longer maintained. Its version is pinned, and fixtures hold the bytes that a successor must keep.
+//! Damaged input may claim a huge length. So decoding fails once the decoded numbers and strings exceed
+//! [`VALUE_BYTES_MAX`]. That bounds the memory only roughly: the limit is the same for short and for long input, and it
+//! does not count what collections need beyond their items.
+//!
+//! bincode is no longer maintained, so its version is pinned. The fixtures of the tests contain encoded values, which a
+//! replacement for bincode must encode to the same bytes.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -21,7 +25,8 @@ pub enum CodecError {
 
 /// Largest encoded value, in bytes. Callers must split larger data.
 const VALUE_BYTES_MAX: usize = 8 << 20;
-/// Most commands and messages are smaller, so their buffer need not grow.
+/// The initial capacity of the buffer for encoding. Most commands and messages are smaller, so the buffer need not
+/// grow.
 const USUAL_BYTES: usize = 128;
 
 fn config() -> bincode::config::Configuration<

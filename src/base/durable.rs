@@ -1,4 +1,7 @@
-//! Small files that survive a power failure, and the lock that keeps their writers apart.
+//! Small files that survive a power failure.
+//!
+//! [`replace`] writes a temporary file, syncs it, and renames it. The temporary file has a fixed name, so two processes
+//! must not replace the same file at once. They can prevent that with a [`lock`] on the directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Error, ErrorKind, Result, Write};
@@ -12,27 +15,28 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Create or replace a file. After an error or a power failure, it has the old content or the new one.
 pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
-    let new = file.with_extension("new");
-    let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-    to.write_all(bytes)?;
-    to.sync_all()?;
-    std::fs::rename(&new, file)?;
+    let temporary_path = file.with_extension("new");
+    let mut temporary = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary_path)?;
+    temporary.write_all(bytes)?;
+    temporary.sync_all()?;
+    std::fs::rename(&temporary_path, file)?;
     sync_name(file)
 }
 
 /// Make the name of a file durable, by syncing the directory that contains it.
 pub fn sync_name(path: &Path) -> Result<()> {
     crate::telemetry::stalls::before_disk();
+    // The parent of a bare file name is the empty path, which stands for the current directory.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Lock a directory until the result is dropped. `None`: another process has locked it.
 pub fn try_lock(directory: &Path) -> Result<Option<File>> {
-    // With the dot, anything but a directory is an error. Opening a FIFO would block.
-    let directory = File::open(directory.join("."))?;
-    match directory.try_lock() {
-        Ok(()) => Ok(Some(directory)),
+    // If the path were a FIFO, opening it would block. With `/.` appended, opening anything but a directory fails.
+    let opened = File::open(directory.join("."))?;
+    match opened.try_lock() {
+        Ok(()) => Ok(Some(opened)),
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(why)) => Err(why),
     }

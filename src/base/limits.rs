@@ -6,6 +6,8 @@
 use rustix::process::{Resource, getrlimit};
 use std::ops::RangeInclusive;
 
+// Files and their attributes
+
 /// Longest name of a directory entry, in bytes (`NAME_MAX`).
 pub const NAME_BYTES_MAX: usize = 255;
 /// Longest target of a symbolic link, in bytes (`PATH_MAX` without its NUL).
@@ -16,8 +18,8 @@ pub const XATTR_NAME_BYTES_MAX: usize = 255;
 pub const XATTR_VALUE_BYTES_MAX: usize = 65_536;
 /// Largest total of all extended attributes of one inode, names and values, in bytes.
 pub const XATTRS_BYTES_MAX: usize = 131_072;
-/// Largest list of the extended attribute names of one inode, each with a NUL, in bytes. The kernel returns no longer
-/// ones (`XATTR_LIST_MAX`).
+/// Largest list of the extended attribute names of one inode, each with a NUL, in bytes. The kernel could not return a
+/// longer list (`XATTR_LIST_MAX`).
 pub const XATTR_LIST_BYTES_MAX: usize = 65_536;
 /// Largest access control list in the kernel's format, in bytes. The kernel requests at most one page.
 pub const ACL_BYTES_MAX: usize = 4096;
@@ -25,9 +27,11 @@ pub const ACL_BYTES_MAX: usize = 4096;
 pub const FILE_BYTES_MAX: u64 = 16 << 40;
 /// Highest number of names of one inode (`LINK_MAX` of ext4).
 pub const LINKS_MAX: u32 = 65_000;
-/// Highest number of names of one inode while there are quotas. Each write to a file then updates the totals of all
-/// directories above its names.
+/// Highest number of names of one inode while there are quotas. It is lower than [`LINKS_MAX`], because with quotas,
+/// each write to a file updates the totals of all directories above each of the file's names.
 pub const LINKS_WITH_QUOTAS_MAX: u32 = 1000;
+
+// Commands
 
 /// Largest body of one entry, in bytes. This is also the most that one write request carries.
 pub const BODY_BYTES_MAX: usize = 1 << 20;
@@ -38,7 +42,9 @@ pub const PUT_BYTES_MAX: usize = BODY_BYTES_MAX;
 /// Largest file that the client library reads into memory as a whole, in bytes. Larger ones are streamed.
 pub const WHOLE_READ_BYTES_MAX: u64 = 1 << 30;
 
-/// Highest number of unacknowledged replies of one session.
+// Sessions, and the work of one entry or one answer
+
+/// Highest number of replies that the state keeps for one session, because the client may still retry their commands.
 pub const SESSION_OUTSTANDING_MAX: usize = 4096;
 /// Highest number of concurrent sessions.
 pub const SESSIONS_MAX: usize = 10_000;
@@ -48,43 +54,51 @@ pub const SESSION_LABEL_BYTES_MAX: usize = 255;
 pub const SCOPE_PATH_BYTES_MAX: usize = 1024;
 /// Longest name of a member, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 255;
-/// The entry that ends a session removes at most so many names of its ephemeral inodes (a directory counts with its
-/// links). Each further name is removed by an entry of its own.
+/// Highest number of names of ephemeral inodes that the end of a session removes in its own entry. An inode counts with
+/// its link count. The session's other ephemeral inodes expire afterwards, each by an entry of its own.
 pub const EPHEMERAL_NAMES_AT_ONCE_MAX: u32 = 1000;
-/// Highest number of extents that one copy of a range shares. A longer copy is cut short, and the caller continues it.
-/// Without this limit, a file that is repeatedly copied to its own end would double the memory usage of every node each
-/// time.
+/// Highest number of extents that one `copy_file_range` copies. A longer copy is cut short, and the caller continues
+/// it. Extents take memory on every node. Without this limit, each copy of a file to its own end would double that
+/// memory.
 pub const COPY_EXTENTS_MAX: usize = 4096;
 /// Highest number of entries of one directory that the status page lists.
 pub const PAGE_ENTRIES_MAX: usize = 5000;
-/// Highest number of entries in one answer to `ReadDirectory`. The client continues after the last cookie.
+/// Highest number of entries in one answer to `ReadDirectory`. The client asks again for the following entries.
 pub const DIRECTORY_ANSWER_ENTRIES_MAX: usize = 4096;
-/// Highest number of quotas in one answer. The client continues after the last inode.
+/// Highest number of quotas in one answer. The client asks again for the following quotas.
 pub const QUOTAS_ANSWER_MAX: usize = 256;
 /// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). An answer names a directory with a longer path by
 /// its inode.
 pub const PATH_BYTES_MAX: usize = 4095;
-/// Largest total of the names in two directories whose entries are exchanged, in bytes; each name counts for
-/// [`EXCHANGED_NAME_BYTES`] more. One log entry moves all of them.
+/// Largest total of the names in two directories that exchange their contents, in bytes. The limit exists because one
+/// log entry moves all these names. Each name counts with its length plus [`EXCHANGED_NAME_BYTES`].
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 /// What each name adds to that total besides its own length, in bytes.
 pub const EXCHANGED_NAME_BYTES: usize = 16;
 /// Replaces [`EXCHANGED_BYTES_MAX`] for the exchange that ends a restore, since format 6.
 pub const RESTORED_BYTES_MAX: usize = 8 << 20;
-/// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer.
-/// If entries touch more, mounts drop their whole cache. If an answer depends on more, mounts do not cache it.
+/// Highest number of *objects*, which are inodes and names, in one list for the cache of a mount. A node sends two
+/// kinds of such lists:
+///
+/// * The objects that log entries have touched. If there are more, the mount drops its whole cache.
+/// * The *dependencies* of an answer: the objects whose change would outdate it. If there are more, the mount does not
+///   cache the answer.
 pub const OBJECTS_MAX: usize = 8192;
-/// An answer about a file depends on at most so many of the file's names, and on the directories of its other names.
-/// The number must not be below 16: mounts of earlier releases pass an answer with fewer dependencies to the kernel,
-/// and then expect no directories among them.
+/// Highest number of a file's names among the dependencies of an answer about that file. For the file's further names,
+/// the answer depends on their directories instead.
+///
+/// The number must not be below 16. Mounts of earlier releases let the kernel cache an answer that has at most 16
+/// dependencies, and assume that no directory is among them.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
-/// Highest number of such directories. Mounts cache no answers about a file that has names in more directories.
+/// Highest number of directories that stand for a file's further names. If a file has names in more directories, mounts
+/// cache no answers about the file.
 pub const DEPENDENT_DIRECTORIES_MAX: usize = 500;
 /// Highest number of locks held and waited for on one inode.
 pub const LOCKS_PER_INODE_MAX: usize = 10_000;
 /// Highest number of entries in one answer to `Sessions`.
 pub const SESSION_ANSWER_ENTRIES_MAX: usize = 1000;
-/// The files that a session holds are counted up to this number, for each way of holding them.
+/// An answer to `Sessions` counts the locked, the ephemeral and the nameless files of a session, each up to this
+/// number.
 pub const SESSION_FILES_COUNTED_MAX: usize = 1000;
 /// An answer to `Locks` ends with the inode that reaches this number of locks …
 pub const LOCK_ANSWER_ENTRIES_MAX: usize = 1000;
@@ -98,11 +112,13 @@ pub const SESSION_TTL_NS: u64 = 30_000_000_000;
 /// The lifetimes that a session may choose instead, as the holder of a lock does: from two seconds to an hour.
 pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_000_000;
 
+// Write-behind, outages, and reports on clients
+
 /// Highest number of mounts that write behind at the same time.
 pub const DELEGATIONS_MAX: usize = 32;
 /// Highest number of inodes that are delegated to one mount, including the directories above them.
 pub const DELEGATED_INODES_MAX: usize = 16_384;
-/// Highest number of inodes in one grant, and of changes in one queued entry.
+/// Highest number of inodes that a mount asks to borrow in one log entry, and of its queued changes in one log entry.
 pub const QUEUED_ITEMS_MAX: usize = 256;
 /// Highest number of changes that a mount with write-behind has not made durable yet.
 pub const QUEUE_CHANGES_MAX: usize = 8192;
@@ -114,7 +130,8 @@ pub const LOSSES_MAX: usize = 32;
 pub const LOSS_PATHS_MAX: usize = 8;
 /// Longest such path, in bytes.
 pub const LOSS_PATH_BYTES_MAX: usize = 512;
-/// The cluster keeps the replies of so many mounts whose sessions have expired.
+/// The cluster keeps the replies of so many mounts whose sessions have expired. From the replies, a mount that returns
+/// learns which of its commands were executed.
 pub const ENDED_SESSIONS_MAX: usize = 256;
 /// The cluster remembers so many programs that mounts have fenced or restarted.
 pub const INCIDENTS_MAX: usize = 256;
@@ -128,16 +145,20 @@ pub const MOUNT_PROFILE_BYTES_MAX: usize = 512;
 pub const ACTIVE_CLIENTS_MAX: usize = 500;
 /// A report of the cluster's activity lists so many of the busiest paths.
 pub const ACTIVE_PATHS_MAX: usize = 30;
-/// The search for the users of deleted files examines so many orphans of each mount.
+/// After a restore, a client asks which mounts still use the replaced files. The node examines so many orphans of each
+/// mount for that.
 pub const ORPHANS_EXAMINED_MAX: usize = 10_000;
-/// How long a mount with delegations may be silent, in nanoseconds. A shorter time could pass during an election.
+/// The times that a mount may choose for how long it can be silent without losing its delegation, in nanoseconds: from
+/// ten seconds to an hour. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
+
+// Snapshots of the tree
 
 /// Highest number of snapshots of the tree.
 pub const SNAPSHOTS_MAX: usize = 64;
 /// The memory that all snapshots together may take, in bytes, unless the cluster has another limit.
 pub const SNAPSHOTS_MEMORY_BYTES: u64 = 1 << 30;
-/// Longest name of a schedule, in bytes. Its snapshots add their time to it.
+/// Longest name of a schedule of snapshots, in bytes. The name of each snapshot is this name and a time.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 200;
 /// The intervals of a schedule, in nanoseconds: from a second to ten years.
 pub const SCHEDULE_INTERVALS_NS: RangeInclusive<u64> = 1_000_000_000..=316_000_000_000_000_000;
@@ -146,11 +167,15 @@ pub const DIFFERENCES_ANSWER_STEPS_MAX: usize = 8192;
 /// Largest total of the paths in that answer, in bytes.
 pub const DIFFERENCES_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
 
+// Transactions and large compare-and-swaps
+
 /// Highest number of checks of one transaction, and of its steps.
 pub const TRANSACTION_STEPS_MAX: usize = 128;
 /// Largest total of the contents that one transaction writes, in bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
-/// Highest number of pieces in which these contents are sent. Each file may end in a short piece, and need a spare one.
+/// Highest number of *pieces* of one transaction. A client uploads the contents before the transaction, in pieces of at
+/// most one body. Beyond the full pieces, each step may need two more: a short piece for the end of its file, and an
+/// empty piece whose log index becomes the file's version.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
 /// Largest content of one compare-and-swap on a mount, in bytes.
@@ -158,22 +183,27 @@ pub const STAGED_CONTENT_BYTES_MAX: usize = 64 << 20;
 /// The most memory that a mount uses for all such contents, in bytes.
 pub const STAGED_BYTES_MAX: usize = 4 * STAGED_CONTENT_BYTES_MAX;
 
-/// A change of a file has an event for each of its names, up to this number. With more, watchers are told to rescan.
+// Events, which `keelfs watch` prints
+
+/// A change of a file has an event for each of its names, up to this number. If the file has more names, watchers get
+/// an event that tells them to scan the tree again.
 pub const EVENT_NAMES_MAX: usize = 16;
-/// Largest total of the events of one entry, in bytes. With more, watchers are told to rescan.
+/// Largest total of the events of one entry, in bytes. With more, watchers are told to scan the tree again too.
 pub const ENTRY_EVENTS_BYTES_MAX: usize = 1 << 20;
 /// Memory in which a node keeps the latest events, in bytes.
 pub const HISTORY_BYTES_MAX: usize = 16 << 20;
-/// Memory for the listing with which a watcher may begin, in bytes. Each name counts for its path and
-/// [`INITIAL_EVENT_BYTES`] more.
+/// A watcher may begin with a listing of all existing names. This is the most memory for that listing, in bytes. Each
+/// name counts with the length of its path plus [`INITIAL_EVENT_BYTES`].
 pub const INITIAL_EVENTS_BYTES_MAX: usize = 1 << 30;
 /// What each name adds to that listing besides its path, in bytes.
 pub const INITIAL_EVENT_BYTES: usize = 100;
 /// Highest number of files whose close one entry reports.
 pub const CLOSED_FILES_MAX: usize = 1000;
 
-/// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data that a request holds
-/// while it waits count as one more request. A waiting read holds none.
+// Mounts
+
+/// Highest number of concurrent requests of one mount. To bound the memory too, a request that holds data, such as a
+/// write, counts once more for every [`FUSE_REQUEST_DATA_BYTES`] of that data. A waiting read holds no data.
 pub const FUSE_REQUESTS_MAX: usize = 8192;
 /// So many bytes of data count as one request for [`FUSE_REQUESTS_MAX`].
 pub const FUSE_REQUEST_DATA_BYTES: usize = 32 << 10;
@@ -182,14 +212,17 @@ pub const FUSE_READ_BYTES_MAX: usize = 64 << 20;
 /// Highest number of concurrent waits for locks in one mount.
 pub const FUSE_LOCK_WAITS_MAX: usize = 16_384;
 
+// Storage on a node
+
 /// Size of a segment file of the log, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Bytes of a body covered by one checksum.
 pub const BODY_CHECKSUM_BYTES: usize = 16 << 10;
-/// Bytes of log since the last Raft snapshot that trigger the next one, unless the state is large.
+/// A node writes the next Raft snapshot when its log has grown by so many bytes. With a large state, it waits longer.
 pub const SNAPSHOT_AFTER_BYTES: u64 = 128 << 20;
 
-/// Default read rate of the scrub while no requests are waiting, in bytes per second.
+/// Default read rate of the scrub, which verifies a node's stored data, in bytes per second. It applies while no
+/// requests are waiting.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Highest number of views that a node keeps for backups at the same time. Each view takes memory for what has changed
@@ -197,6 +230,8 @@ pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 pub const VIEWS_MAX: usize = 8;
 /// How long a node keeps a view after its last use, in seconds.
 pub const VIEW_IDLE_SECONDS: u64 = 60;
+
+// Connections. A *frame* is one message on a connection.
 
 /// Largest header of a frame between nodes or from a client, in bytes.
 pub const FRAME_HEADER_BYTES_MAX: usize = 4 << 20;
@@ -209,6 +244,8 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// A node accepts one client for every so many files that its process may open. The remaining files are for its log,
 /// its peers and its ports.
 pub const OPEN_FILES_PER_CLIENT: usize = 4;
+
+// The gateway for the cs733 protocol, a simple text protocol for files
 
 /// Longest first line of a cs733 request, in bytes, without its CRLF. The original specifies "less than 500".
 pub const CS733_LINE_BYTES_MAX: usize = 499;
@@ -227,22 +264,26 @@ pub const CS733_TRANSFER_SECONDS_MAX: u64 = 60;
 /// How long one cs733 request may wait for the cluster, in seconds.
 pub const CS733_OPERATION_SECONDS_MAX: u64 = 30;
 
+// Metrics
+
 /// Highest number of concurrent connections to the metrics of one node or mount.
 pub const MONITOR_CONNECTIONS_MAX: usize = 128;
 /// Largest header of an HTTP request for metrics, in bytes.
 pub const MONITOR_HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// Limits `connections` to one `part`th of the files that this process may open. The log needs files as well, and a
-/// node whose log cannot open any stops.
-pub fn within_open_files(connections: usize, part: usize) -> usize {
-    let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
-    connections.min(files / part)
+/// How many file descriptors one use, such as the connections of clients, may take: `wanted`, but at most the process's
+/// limit of open files divided by `divisor`. No use may take all descriptors, because a node stops if its log cannot
+/// open a file.
+pub fn within_open_files(wanted: usize, divisor: usize) -> usize {
+    let files_max = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+    wanted.min(files_max / divisor)
 }
 
 const _: () = assert!(CS733_LARGE_BYTES_MAX >= 2 * BODY_BYTES_MAX && CS733_SMALL_BYTES < BODY_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX > XATTR_VALUE_BYTES_MAX + XATTR_NAME_BYTES_MAX);
 const _: () = assert!(XATTR_VALUE_BYTES_MAX <= XATTRS_BYTES_MAX);
-// All inherited attributes fit into a new inode, so creating one cannot fail because of them.
+// A new inode inherits up to two access control lists. Both fit into its attributes, so they cannot make a creation
+// fail.
 const _: () = assert!(2 * (ACL_BYTES_MAX + XATTR_NAME_BYTES_MAX) <= XATTRS_BYTES_MAX);
 // The longest listing fits into a frame with its dependencies. Besides its name, an entry takes less than 160 bytes,
 // and a dependency less than 16.
@@ -250,8 +291,11 @@ const _: () = assert!(
     DIRECTORY_ANSWER_ENTRIES_MAX * (NAME_BYTES_MAX + 160) + OBJECTS_MAX * (NAME_BYTES_MAX + 16)
         < FRAME_HEADER_BYTES_MAX
 );
+// A mount has room for the largest write.
 const _: () = assert!(FUSE_REQUESTS_MAX > BODY_BYTES_MAX / FUSE_REQUEST_DATA_BYTES + 1);
+// A frame has room for a full AppendEntries request, and for one more body.
 const _: () = assert!(APPEND_BYTES_MAX + BODY_BYTES_MAX <= FRAME_BODY_BYTES_MAX);
+// A segment has room for eight entries of the largest size.
 const _: () = assert!((BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64 * 8 < SEGMENT_BYTES);
 
 // Earlier names, kept for programs that use the library.

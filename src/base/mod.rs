@@ -1,5 +1,5 @@
-//! What all layers may use: limits, durations, the encoding of values, small files, the readers of `/proc`, text
-//! for people, and telemetry.
+//! What all other crates of keelfs may use: limits, durations, the encoding of values, small durable files, the readers
+//! of `/proc`, the detection of the machine's sleep, text for people, telemetry, and deliberate bugs for the tests.
 
 pub mod bugs;
 pub mod cgroup;

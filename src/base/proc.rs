@@ -1,17 +1,22 @@
 //! What Linux tells about other threads and processes, in `/proc` and through system calls.
 //!
 //! A FUSE request names only the id of the calling thread (`tid`). From that id, a mount learns here which process has
-//! called, for example, and whether the process is exiting. A thread may end at any moment, or be hidden from this
-//! process, so each function has a result for that case. Of the files in `/proc`, only `stat` can block its reader.
+//! called, for example, and whether the process is exiting.
+//!
+//! A thread may end at any moment, or be hidden from this process, so each function has a result for that case. The id
+//! 0 means an unknown thread: FUSE gives it for a caller outside the mount's pid namespace. Of a thread's files in
+//! `/proc`, only `stat` can block its reader: it does so while the process is in `execve`.
 
 use procfs_core::FromRead;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-/// Whether `/proc` belongs to the pid namespace of this process. FUSE requests name their threads in that namespace.
+/// Whether `/proc` belongs to the pid namespace of this process. FUSE requests give the ids that threads have in that
+/// namespace, so only then can these ids be looked up in `/proc`.
 pub fn is_own() -> bool {
     static IS_OWN: LazyLock<bool> = LazyLock::new(|| {
-        std::fs::read_link("/proc/self").is_ok_and(|pid| pid.as_os_str() == std::process::id().to_string().as_str())
+        let own_pid = std::process::id().to_string();
+        std::fs::read_link("/proc/self").is_ok_and(|pid_in_proc| pid_in_proc.as_os_str() == own_pid.as_str())
     });
     *IS_OWN
 }
@@ -24,7 +29,7 @@ pub fn path(tid: u32, file: &str) -> Option<PathBuf> {
 
 /// The content of a thread's file in `/proc`. `None`: the thread has ended, or is hidden from this process.
 pub fn read(tid: u32, file: &str) -> Option<String> {
-    // The name of a thread is bytes: the kernel may have cut it within a character.
+    // The content may be invalid UTF-8, because the kernel may have cut the name of a thread within a character.
     let bytes = std::fs::read(path(tid, file)?).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -39,17 +44,19 @@ pub fn status(tid: u32) -> Option<String> {
     read(tid, "status")
 }
 
-/// The value after this key in a [`status`].
+/// The value after this key in a [`status`]. The key includes its colon, as in `Tgid:`.
 ///
-/// The parser of the crate procfs does not fit: it cuts a name at a colon, and allocates for each of about 60 lines,
-/// while a request waits.
+/// The parser of the crate procfs is not used for two reasons. It cuts the name of a thread at a colon. And it
+/// allocates memory for each of about 60 lines, which delays the FUSE request that needs the value.
 pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
     status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
 }
 
 /// The first number after this key in the status of a thread.
 pub fn number(tid: u32, key: &str) -> Option<u32> {
-    field(&status(tid)?, key)?.split_whitespace().next()?.parse().ok()
+    let status = status(tid)?;
+    let first_word = field(&status, key)?.split_whitespace().next()?;
+    first_word.parse().ok()
 }
 
 /// The name of a thread. `None`: its process has ended, or is about to.
@@ -61,24 +68,27 @@ pub fn living_name(tid: u32) -> Option<String> {
     field(&status, "Name:").map(String::from)
 }
 
-/// A process that exits gives up its memory first, and its status then lacks this line.
+/// Whether the process with this [`status`] still has its memory. An exiting process gives up its memory before it
+/// closes its files, and its status then lacks the line `VmSize`.
 fn has_memory(status: &str) -> bool {
     field(status, "VmSize:").is_some()
 }
 
-/// Whether this is systemd or init. The id does not suffice, because in a container, process 1 may be any program.
+/// Whether the thread is systemd or init. The id 1 does not prove that, because in a container, process 1 may be any
+/// program.
 pub fn is_service_manager(tid: u32) -> bool {
     tid == 1 && matches!(living_name(tid).as_deref(), Some("systemd" | "init"))
 }
 
-/// Whether the thread is ending, and only closes its files.
+/// Whether the thread is exiting: it still exists, but has given up its memory, and only closes its files.
 pub fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| !has_memory(&status))
 }
 
 /// Whether the process of this thread has no other threads. `false` also if the thread is hidden from this process.
 pub fn is_only_thread(tid: u32) -> bool {
-    // The directory `task` has two links, and one for each thread. Reading the status would take several times as long.
+    // The link count of the directory `task` is two, plus one for each thread. The status also has the number of
+    // threads, but reading it would take several times as long.
     let Some(threads) = path(tid, "task") else { return false };
     rustix::fs::stat(threads).is_ok_and(|directory| directory.st_nlink == 3)
 }
@@ -91,12 +101,14 @@ pub fn is_ending(pid: u32) -> bool {
 
 /// Whether a thread has ended. Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
 pub fn has_ended(tid: u32) -> bool {
+    // getsid(2) fails if the thread does not exist. An unknown thread (0) does not count as ended.
     // SAFETY: the call takes only a number.
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
-/// The id of a thread's process session, as setsid(2) creates it; 0: unknown.
+/// The id of a thread's process session, as setsid(2) creates it. Returns 0 if the thread is unknown or has ended.
 pub fn sid_of(tid: u32) -> u32 {
+    // For the id 0, getsid(2) would return the session of this process.
     if tid == 0 {
         return 0;
     }
@@ -105,15 +117,19 @@ pub fn sid_of(tid: u32) -> u32 {
     u32::try_from(sid).unwrap_or(0)
 }
 
-/// The id of a thread's process.
+/// The id of a thread's process. For an unknown thread (0), the result is 0 too.
 pub fn process_of(tid: u32) -> Option<u32> {
-    // tgkill(2) finds the thread only if its id is also that of its process.
+    if tid == 0 {
+        return Some(0);
+    }
+    // The main thread has the id of its process, so its status need not be read. tgkill(2) takes the ids of a process
+    // and of one of its threads, so with the same id twice, it succeeds only for a main thread.
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
-    let is_main_thread = tid == 0 || unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
+    let is_main_thread = unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
 }
 
-/// A link for each open file of a thread. Empty if this process may not list them.
+/// The paths of the links in `/proc/TID/fd`, one for each open file. Empty if this process may not list them.
 pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
     let entries = path(tid, "fd").and_then(|directory| std::fs::read_dir(directory).ok());
     entries.into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path())

@@ -13,6 +13,7 @@ pub fn unicode(text: &[u8]) -> String {
     escaped(text, |_| false)
 }
 
+/// The text with an escape for each special character, and for each byte that is not UTF-8.
 fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
     let mut escaped = String::new();
     for chunk in text.utf8_chunks() {
@@ -29,22 +30,23 @@ fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
 }
 
 /// A number of bytes with the largest unit that fits, as `ls -h` prints it and as quotas are set: in powers of 1024,
-/// rounded up.
+/// rounded up. Examples: `512B`, `1K`, `1.5G`, `11T`.
 pub fn size(bytes: u64) -> String {
     let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
-    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
-        None => format!("{bytes}B"),
-        Some((unit, name)) if bytes.is_multiple_of(unit) || bytes / unit >= 10 => {
-            format!("{}{name}", bytes.div_ceil(unit))
-        }
-        Some((unit, name)) => {
-            let tenths = (u128::from(bytes) * 10).div_ceil(unit.into());
-            format!("{}.{}{name}", tenths / 10, tenths % 10)
-        }
+    let Some((unit, suffix)) = units.into_iter().find(|(unit, _)| bytes >= *unit) else {
+        return format!("{bytes}B");
+    };
+
+    let needs_decimal_place = bytes / unit < 10 && !bytes.is_multiple_of(unit);
+    if needs_decimal_place {
+        let tenths = (u128::from(bytes) * 10).div_ceil(unit.into());
+        format!("{}.{}{suffix}", tenths / 10, tenths % 10)
+    } else {
+        format!("{}{suffix}", bytes.div_ceil(unit))
     }
 }
 
-/// An error that begins in lower case, without the number that `std::io::Error` appends.
+/// The text of an error, for use within a sentence: `Permission denied (os error 13)` becomes `permission denied`.
 pub fn plain(why: &dyn fmt::Display) -> String {
     let text = why.to_string();
     let without_number = text.split(" (os error").next().unwrap_or(&text);

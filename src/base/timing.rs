@@ -12,7 +12,7 @@
 use crate::limits::{DELEGATION_LIFETIMES_NS, SESSION_LIFETIMES_NS, SESSION_TTL_NS};
 use std::time::Duration;
 
-/// A constant expression cannot compare two `Duration`s.
+/// A duration in nanoseconds. The assertions need this, because a constant expression cannot compare two `Duration`s.
 const fn ns(duration: Duration) -> u64 {
     duration.as_nanos() as u64
 }
@@ -21,11 +21,12 @@ const fn ns(duration: Duration) -> u64 {
 
 /// The part of each lease that its holder does not use, because two clocks may run at different rates.
 pub const CLOCK_RATE_MARGIN: f64 = 0.1;
-/// Changes keep the order of their times while the clocks of leaders differ by at most so much. If the clock steps back
-/// by less, the times of files stand still until it has caught up, and programs that compare whole seconds miss
-/// changes.
+/// The largest difference between wall clocks that is treated as skew. If the leader's clock is behind the time of the
+/// last change by at most so much, as after a failover, the times of files stand still until that clock has caught up.
+/// So later changes never get earlier times, but programs that compare whole seconds miss changes meanwhile.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
-/// A change that a mount with write-behind has queued may move the wall time so far ahead of the leader's clock.
+/// A mount with write-behind gives its queued changes their times itself. Such a time may be at most so far ahead of
+/// the leader's clock.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
 const _: () = assert!(CLOCK_AHEAD_NS_MAX < CLOCK_SKEW_NS_MAX);
@@ -39,18 +40,20 @@ const fn usable_ns(lease_ns: u64) -> u64 {
 
 /// The time between two heartbeats of a leader.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// A voter that has heard its leader elects nobody else during its *voter lease*. After that lease, a follower waits
-/// for a random time before it campaigns. This is the shortest such time.
+/// After each message from its leader, a voter votes for no other node for a fixed time, its *voter lease*. When that
+/// lease has ended, the voter waits for a random time, and then starts an election. This is the shortest random time.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The longest such time. It is also the length of the voter lease.
+/// The longest random time. It is also the length of the voter lease.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(900);
-/// So long after the last heartbeat, every follower has begun an election.
+/// So long after the last heartbeat, every follower has begun an election: a voter lease, and the longest random time.
 const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
-/// A node that has heard no leader for so long tells its clients, which then try another node.
+/// A node that has had no message from a leader for so long reports that to its clients, which then try another node.
 pub const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// How long a node waits for a read index from the leader.
 pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
-/// A new leader that has seen a stamp so recently assumes a failover, and does not ask how long the cluster was down.
+/// After all nodes were stopped, a new leader asks the others how long the cluster was down, and advances the cluster
+/// time by as much. But if the leader has seen a new log entry less than this time ago, it assumes an ordinary
+/// failover, and does not ask.
 pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
 const _: () = assert!(2 * ns(HEARTBEAT_INTERVAL) < ns(ELECTION_TIMEOUT_MIN));
@@ -65,8 +68,8 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(DOWNTIME_MIN));
 /// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 /// Replaces [`UNACKNOWLEDGED_MAX`] for the connections that a node opens for votes and heartbeats. These messages are
-/// small, so a live peer accepts them at once. A leader that can send but not receive must stop sending soon, so that
-/// another node can be elected.
+/// small, so a live peer accepts them at once. The time is shorter because of a leader that can send but not receive:
+/// its heartbeats prevent the election of another node, until its connections are closed.
 pub const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 
 const _: () = assert!(ns(CONTROL_UNACKNOWLEDGED_MAX) + ELECTION_NS < ns(DEFAULT_TIMEOUT));
@@ -77,9 +80,9 @@ const _: () = assert!(ns(CONTROL_UNACKNOWLEDGED_MAX) + ELECTION_NS < ns(DEFAULT_
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one node may work on a request before the client tries the next node.
 pub const TRY_TIME: Duration = Duration::from_secs(8);
-/// How often a client asks its node for the members.
+/// How often a client asks its node for the list of members. The response also shows that the node is alive.
 pub const ROSTER_INTERVAL: Duration = Duration::from_secs(1);
-/// If the list of members takes longer than this, the client probes all nodes.
+/// If that response takes longer than this, the client *probes* all nodes: it tests which of them answer.
 pub const ROSTER_LATE_TIME: Duration = Duration::from_millis(150);
 /// How long a node may take to answer a probe.
 pub const PROBE_TIME: Duration = Duration::from_millis(600);
@@ -103,26 +106,32 @@ const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT_LONG));
 
 // Leases for reads
 
-/// How long the lease of a node or a mount lasts. A holder that dies delays changes by as much.
+/// How long the lease of a node or a mount lasts. If the holder of a lease dies, changes wait for up to this time.
 pub const LEASE_TIME: Duration = Duration::from_millis(450);
-/// After this time, a holder asks for a longer lease.
+/// When a lease is this old, its holder asks to extend it.
 pub const LEASE_RENEW_AFTER: Duration = Duration::from_millis(150);
 /// How long a node may take to answer a client that has a lease.
 pub const LEASED_REQUEST_TIME: Duration = Duration::from_millis(600);
 /// The longest time for which the kernel caches attributes.
 pub const ATTRIBUTE_CACHE_TIME: Duration = Duration::from_millis(100);
-/// The kernel's time for cached attributes begins only when the calling thread runs again. To allow for that delay, a
-/// mount grants a time that ends this much before its lease.
+/// When a mount lets the kernel cache attributes for some time, the kernel counts that time only from when the
+/// program's thread runs again. To allow for that delay, the mount grants a time that ends this much before its own
+/// lease.
 pub const ATTRIBUTE_SCHEDULING_TIME: Duration = Duration::from_millis(100);
-/// How long a mount remembers that the kernel may have cached attributes. The calling thread may run again late.
+/// How long a mount remembers that the kernel may have cached an inode's attributes, so that a change invalidates them.
+/// This is far longer than the granted time, because the program's thread may run again very late.
 pub const ATTRIBUTE_RECORD_TIME: Duration = Duration::from_secs(2);
-/// How long a change waits for a stalled thread that may cache a name. This delays the renewal of the lease too.
+/// When another client changes a name, a mount waits until the kernel's cached copy of the name has expired. That takes
+/// longer if the thread that has looked the name up is stalled, so the mount waits for at most this time. The wait also
+/// delays the renewal of the mount's lease.
 pub const STALLED_THREAD_TIME: Duration = Duration::from_millis(50);
 
-/// The lease of a mount lies within the lease of its node, so the margin counts twice.
+/// The usable part of a mount's lease. That lease lies within the lease of the mount's node, so the margin for the
+/// rates of clocks is subtracted twice.
 const MOUNT_LEASE_NS: u64 = usable_ns(usable_ns(ns(LEASE_TIME)));
 
-// All leases end within the voter lease. Even right before a heartbeat, enough of that is left for a whole lease.
+// All leases must end within the voter lease, which each heartbeat renews. Even right before the next heartbeat, the
+// rest of the voter lease is long enough for the leader to grant a whole lease.
 const _: () = assert!(ns(HEARTBEAT_INTERVAL) + ns(LEASE_TIME) < usable_ns(ns(ELECTION_TIMEOUT_MAX)));
 // The node and the mount each renew in time.
 const _: () = assert!(2 * ns(LEASE_RENEW_AFTER) + ns(STALLED_THREAD_TIME) < MOUNT_LEASE_NS);
@@ -134,20 +143,22 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
 /// The longest time between two renewals of a session.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest time between two renewals of an idle mount's session, which holds nothing.
+/// Replaces [`KEEP_ALIVE_INTERVAL`] for an idle mount whose session holds nothing, such as a lock or a delegation.
 pub const IDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
-/// An idle mount that is silent for longer may have failed. This is also the longest time between two ticks.
+/// An idle mount that is silent for longer than this may have failed. It is also the longest time between two ticks in
+/// an idle cluster.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
 /// The longest time without a new log entry while a session or a file can expire soon.
 pub const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// If no entry was committed for so long, renewals may have been lost.
+/// A time of this length without a committed entry is a *break*: clients may have been unable to renew their sessions.
 pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
-/// Within this time, every live client renews its session. A leader ends sessions only after it has committed entries
-/// for so long without a break.
+/// Within this time, every live client renews its session if the cluster works. So a leader ends sessions only after it
+/// has committed entries for so long without a break.
 pub const ALL_RENEWED_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_add(KEEP_ALIVE_TIME);
-/// How long a mount may be silent if nobody needs what the mount holds. The term is from Linux's NFS server.
+/// How long the session of a silent mount lives on, if no other client needs what the session holds. Linux's NFS server
+/// also calls this *courtesy*.
 pub const COURTESY_NS: u64 = 600_000_000_000;
 
 const _: () = assert!(4 * ns(KEEP_ALIVE_INTERVAL) < SESSION_TTL_NS);
@@ -157,44 +168,53 @@ const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
 const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
 const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
-// Fencing
+// Fencing: a program that has lost a lock, or was killed, must make no later changes
 
 /// A leader refuses a command if the newest cluster time that its client knows is older than this.
 pub const COMMAND_AGE_NS_MAX: u64 = 10_000_000_000;
-/// A session that has executed a command so recently counts as alive.
+/// A client that must know whether its session is still alive sends a command to find out, unless the session has
+/// executed another command less than this time ago.
 pub const SESSION_CONFIRMED_TIME: Duration = Duration::from_millis(500);
-/// A mount assumes for so long that the caller of a request is still alive, because asking the kernel takes time.
+/// A mount sends no command of a program that was killed. But asking the kernel about that takes time, so the mount
+/// assumes that the program is alive while its request is younger than this.
 pub const CALLER_ALIVE_TIME: Duration = Duration::from_millis(100);
-/// `keelfs lock` kills its command so long before the kernel would kill both the command and `keelfs lock` itself.
+/// `keelfs lock` runs a program while it holds a lock. If the lock cannot be renewed, the kernel kills both processes
+/// at a deadline. `keelfs lock` itself kills the program this much earlier.
 pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 
-/// The holder of a lock has a sixth of the lock's lifetime to stop. The lock passes on another sixth later.
+/// A sixth of the shortest lifetime of a lock. A holder that cannot renew its lock begins to stop after four sixths of
+/// the lifetime, and must have stopped after five. After six, another client may get the lock.
 const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 
-// A client hears the cluster time with each renewal. An idle mount renews less often, so its first command needs a
-// second try.
+// A client learns the cluster time from each renewal of its session, so its commands are not refused for their age. An
+// idle mount renews less often, so its first command is refused, and needs a second try.
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);
 const _: () = assert!(ns(LOCK_KILL_AHEAD) < LOCK_SIXTH_NS_MIN);
 
-// Delegations for write-behind. A *holder* is a mount that has a delegation. Its *shadow* is its own state of the
-// delegated inodes. A request of another client *recalls* the delegation.
+// Delegations for write-behind. A *holder* is a mount that has a delegation. It changes the delegated inodes in its
+// *shadow*, a private copy of them, and queues the changes. If another client needs such an inode, that client's node
+// *recalls* the delegation: the holder must send its queue, and return the inodes.
 
-/// How long other clients wait for a silent holder by default, and at most if the holder's certificate is scoped.
+/// How long other clients wait for a silent holder by default. A holder with a scoped certificate cannot choose more.
 pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
-/// A holder uses its shadow for so long after it has first sent the last entry that the cluster has confirmed.
+/// How long a holder may use its shadow without a new confirmation from the cluster. The time counts from when the
+/// holder first sent the last confirmed request. The cluster waits longer than this for a silent holder, so no other
+/// client can have changed the inodes meanwhile.
 pub const SHADOW_VALID_TIME: Duration = Duration::from_secs(2);
-/// A holder returns everything after this time, so that a holder that dies blocks only what it has just used.
+/// A holder returns all inodes after this time. So if a holder dies, it blocks only the inodes that it has just used.
 pub const DELEGATION_HOLD_TIME: Duration = Duration::from_secs(10);
-/// If a node has not confirmed queued entries after this time, plus the time for sending their data, they go to another
-/// node. The time doubles up to [`TRY_TIME`].
+/// If a node has not confirmed queued changes after this time, plus the time for sending their data, the holder sends
+/// them to another node. With each such try, the time doubles, up to [`TRY_TIME`].
 pub const FLUSH_TRY_TIME: Duration = Duration::from_secs(2);
-/// A request that has less time left than this recalls no delegation. A listing that is only read ahead has less.
+/// A node recalls no delegation for a request whose deadline is nearer than this. A mount uses that when it only
+/// prefetches a listing: it gives the request a shorter time, so that the prefetch ends no delegation.
 pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
-/// How long one try of a command waits for a recall. Each try renews the session of the command.
+/// How long one try of a command waits for a recalled delegation to end. The wait is short, because the next try also
+/// renews the session of the waiting client.
 pub const RECALL_TRY_TIME: Duration = Duration::from_millis(400);
-/// A node that stops does not wait for a holder that has been silent for so long.
+/// Before a node stops, it recalls all delegations. It does not wait for a holder that has been silent for so long.
 pub const HOLDER_SILENT_NS: u64 = 7_000_000_000;
 /// How long a subcommand waits for a mount to send its queue.
 pub const MOUNT_SYNC_TIMEOUT: Duration = Duration::from_secs(35);
@@ -211,7 +231,7 @@ const _: () = assert!(4 * ns(SHADOW_VALID_TIME) < DELEGATION_LIFETIME_NS_MIN);
 const _: () = assert!(ns(FLUSH_TRY_TIME) + ELECTION_NS < DELEGATION_LIFETIME_NS_MIN);
 const _: () = assert!(ns(RECALL_TIME_MIN) < ns(RECALL_TRY_TIME));
 const _: () = assert!(ns(RECALL_TRY_TIME) < *SESSION_LIFETIMES_NS.start());
-// Even a holder on a slow link renews its session.
+// A live holder renews its session even while its queue is slow to arrive, so it does not count as silent.
 const _: () = assert!(ns(KEEP_ALIVE_INTERVAL) < HOLDER_SILENT_NS);
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_SYNC_TIMEOUT));
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));
@@ -220,9 +240,10 @@ const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));
 
 /// How often a node that is short of space writes a Raft snapshot, which it may need to reclaim deleted data.
 pub const FULL_RAFT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
-/// The disks must be full for so long before the leader gives up snapshots of the tree.
+/// The disks must be full for so long before the leader deletes scheduled snapshots of the tree to free space.
 pub const FULL_RECLAIM_TIME: Duration = Duration::from_secs(40);
 
+// The nodes can reclaim deleted data before the leader deletes a snapshot of the tree.
 const _: () = assert!(ns(FULL_RAFT_SNAPSHOT_INTERVAL) < ns(FULL_RECLAIM_TIME));
 
 // Earlier names, kept for programs that use the library.

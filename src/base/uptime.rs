@@ -8,7 +8,8 @@ use crate::bugs::{self, Bug};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// A smaller growth of the difference between the clocks is no sleep.
+/// The two clocks are not read at the same moment, so their difference varies a little. Only a growth by more than this
+/// counts as a sleep.
 const SLEEP_MIN: Duration = Duration::from_millis(10);
 
 /// Detects that this machine has slept.
@@ -22,7 +23,8 @@ pub struct Awake {
 struct SleepSoFar {
     /// How long the machine has slept since it booted.
     total: Duration,
-    /// When this process noticed the end of the last sleep.
+    /// When this process first noticed the last sleep, which is at or after the end of that sleep. `None`: it has
+    /// noticed no sleep.
     woke: Option<Instant>,
 }
 
@@ -31,11 +33,13 @@ impl Awake {
         Awake { seen: Mutex::new(SleepSoFar { total: slept(), woke: None }) }
     }
 
-    /// Whether the machine has been awake since this time.
+    /// Whether the machine has certainly been awake all the time since `start`.
     pub fn since(&self, start: Instant) -> bool {
         let total = slept();
         let mut seen = self.seen.lock();
-        if total > seen.total + SLEEP_MIN && !bugs::is_enabled(Bug::LeaseOutlastsSleep) {
+        let has_slept_again = total > seen.total + SLEEP_MIN;
+        // A deliberate bug for the simulation ignores the sleep, so that leases outlast it.
+        if has_slept_again && !bugs::is_enabled(Bug::LeaseOutlastsSleep) {
             *seen = SleepSoFar { total, woke: Some(Instant::now()) };
         }
         seen.woke.is_none_or(|woke| start > woke)
@@ -43,7 +47,7 @@ impl Awake {
 }
 
 /// The time that this machine has slept since it booted. If the process is interrupted between reading the two clocks,
-/// the result is too small.
+/// the result is too small, so an interruption is not mistaken for a sleep.
 fn slept() -> Duration {
     since_boot().saturating_sub(read_clock(libc::CLOCK_MONOTONIC))
 }
@@ -55,8 +59,9 @@ pub fn since_boot() -> Duration {
 
 fn read_clock(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec::default();
-    // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace the
-    // clocks.
+    // The simulation replaces the clocks of the C library. So this calls the C library, as `Instant` does, and makes no
+    // system call of its own.
+    // SAFETY: the pointer is valid.
     unsafe { libc::clock_gettime(clock, &mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

@@ -1,8 +1,10 @@
 //! Writes the log messages of a server, without ever blocking the server for long.
 //!
+//! *The log* is here the destination of these messages, such as a pipe or a file, and not the Raft log.
+//!
 //! A write to a full pipe or a slow disk can take any time, and must not stop heartbeats or requests. So [`Lines`] puts
 //! each line into a queue, and a separate thread writes it. Lines that do not fit into the queue are dropped and
-//! counted. When the log has caught up, it gets a line such as "3 lines were dropped".
+//! counted. When the queue is empty again, the thread writes a line such as "3 lines were dropped".
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -10,9 +12,11 @@ use std::io::{Result, Write, stderr};
 use std::time::Duration;
 
 const QUEUED_BYTES_MAX: usize = 1 << 20;
-/// While the log keeps up, a caller waits so long for its line. So the line is there before the effect that it reports.
+/// If no earlier line is waiting, a caller waits up to this time until its line is written. So a message is normally in
+/// the log before the caller continues, and before anybody sees what the caller does next.
 const LINE_TIME: Duration = Duration::from_millis(5);
-/// The last line says why the process ends, so it is worth the wait for a busy machine or a slow disk.
+/// How long `flush` waits. The last line of a process says why the process ends, so that line is worth a long wait for
+/// a busy machine or a slow disk.
 const FLUSH_TIME: Duration = Duration::from_secs(3);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { has_thread: false, lines: VecDeque::new(), bytes: 0, dropped: 0 });
@@ -66,23 +70,24 @@ pub fn start(write: impl FnMut(&[u8]) -> Result<()> + Send + 'static) {
     QUEUE.lock().has_thread = thread.is_ok();
 }
 
+/// The loop of the thread: pass each queued line to `write`, and report the dropped lines.
 fn write_lines(mut write: impl FnMut(&[u8]) -> Result<()>) {
-    // How many of the dropped lines the log has been told about.
+    // How many of the dropped lines have been reported so far.
     let mut reported = 0;
     loop {
         let mut queue = QUEUE.lock();
         CHANGED.wait_while(&mut queue, |queue| queue.lines.is_empty());
         let line = queue.lines.pop_front().unwrap_or_default();
         // Dropped lines are reported after the last line in the queue.
-        let missing = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
+        let unreported = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
         drop(queue);
 
         let has_failed = write(&line).is_err();
-        if missing > 0 {
-            let report = format!("keelfs: {missing} lines were dropped, because the log did not take them\n");
+        if unreported > 0 {
+            let report = format!("keelfs: {unreported} lines were dropped, because the log did not take them\n");
             let is_reported = write(report.as_bytes()).is_ok();
             if is_reported {
-                reported += missing;
+                reported += unreported;
             }
         }
 

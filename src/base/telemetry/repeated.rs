@@ -18,15 +18,16 @@ const KINDS_MAX: usize = 32;
 /// The kind of those further warnings.
 const OTHERS: &str = "";
 
-/// Logs warnings about one subject. Must be used within a tokio runtime.
+/// Logs warnings, and combines those that repeat. Must be used within a tokio runtime.
 #[derive(Clone, Default)]
 pub struct Repeated {
     kinds: Arc<Mutex<Kinds>>,
 }
 
+/// The kinds of warnings that were logged recently. For each, one task runs [`log_count`].
 type Kinds = HashMap<String, Pending>;
 
-/// Warnings of one kind since its last log line.
+/// The warnings of one kind that have occurred since the last log line of that kind.
 #[derive(Default)]
 struct Pending {
     count: u64,
@@ -34,7 +35,8 @@ struct Pending {
 }
 
 impl Repeated {
-    /// `kind` is what similar messages have in common, usually the reason without the address.
+    /// Log a warning, or only count it if one of its kind was logged recently. `kind` is a text that similar messages
+    /// have in common: for refused connections, for example, the reason without the client's address.
     pub fn warn(&self, kind: &str, message: impl Display) {
         let mut kinds = self.kinds.lock();
         let kind = if kinds.len() < KINDS_MAX || kinds.contains_key(kind) { kind } else { OTHERS };
@@ -43,6 +45,7 @@ impl Repeated {
             pending.newest = message.to_string();
             return;
         }
+
         kinds.insert(kind.into(), Pending::default());
         drop(kinds);
         tracing::warn!("{message}");
@@ -50,13 +53,14 @@ impl Repeated {
     }
 }
 
-/// Log the counted warnings after each interval. Ends after an interval without any.
-async fn log_count(kinds: Weak<Mutex<Kinds>>, kind: String) {
+/// After each interval, log how many warnings of this kind were counted. After an interval without any, forget the
+/// kind, so that its next warning is logged at once. The task also ends when the [`Repeated`] has been dropped.
+async fn log_count(weak_kinds: Weak<Mutex<Kinds>>, kind: String) {
     let mut interval = INTERVAL;
     loop {
         sleep(interval).await;
-        let Some(kinds) = kinds.upgrade() else { return };
-        let mut kinds = kinds.lock();
+        let Some(shared_kinds) = weak_kinds.upgrade() else { return };
+        let mut kinds = shared_kinds.lock();
         let Pending { count, newest } = kinds.get_mut(&kind).map(std::mem::take).unwrap_or_default();
         if count == 0 {
             kinds.remove(&kind);

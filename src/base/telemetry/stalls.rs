@@ -1,8 +1,12 @@
 //! Finds work that blocks the thread on which all tasks of a node or a mount run. Such work also delays heartbeats.
 //!
-//! A task sleeps for 100 ms at a time, and measures how late it wakes up. Being late is no defect in itself, because a
-//! busy machine makes the task late too. So only two things are logged as defects, for which the tests search the logs:
-//! the thread has used much processor time while the task waited, or the thread has called the disk.
+//! The task [`measure`] sleeps for 100 ms at a time, and records how late it wakes up. A late wake-up alone proves no
+//! defect in keelfs, because a busy machine causes it too. So a warning is logged in only two cases:
+//!
+//! * The thread has used much processor time while `measure` was waiting to run.
+//! * The thread is about to wait for a disk ([`before_disk`]).
+//!
+//! The tests search the log messages for these warnings.
 
 use crate::timing::LEASE_TIME;
 use rustix::time::{ClockId, clock_gettime};
@@ -11,13 +15,13 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How the report of a defect begins.
+/// The words with which both warnings begin.
 pub const REPORT: &str = "the thread of all tasks";
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The most processor time that the thread may use without a break.
+/// The most processor time that the thread may use while another task is waiting to run.
 const COMPUTED_MAX: Duration = LEASE_TIME.checked_div(2).unwrap();
 
-/// See [`longest`].
+/// The longest delay that [`measure`] has seen, in microseconds.
 static LONGEST_MICROS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
@@ -25,22 +29,24 @@ thread_local! {
     static RUNS_TASKS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Declare that this thread runs the tasks from now on, or with `false`, that it hands them to another thread.
+/// Declare whether the current thread runs the tasks. That can change: before a thread begins slow work with tokio's
+/// `block_in_place`, it hands the tasks to another thread.
 pub fn set_runs_tasks(runs_tasks: bool) {
     RUNS_TASKS.set(runs_tasks);
 }
 
-/// Call this before anything that may wait for a disk. In a debug build, it logs a defect if this thread runs the
-/// tasks.
+/// Call this before anything that may wait for a disk. In a debug build, it logs a warning if the current thread runs
+/// the tasks.
 pub fn before_disk() {
     if cfg!(debug_assertions) && RUNS_TASKS.get() {
         tracing::warn!("{REPORT} waits for the disk:\n{}", Backtrace::force_capture());
     }
 }
 
-/// The task that measures.
+/// Measure, for ever, how long a task that is due must wait for the thread.
 pub async fn measure() {
     loop {
+        // The tasks may have moved to another thread since the last round. The thread that runs this task has them now.
         set_runs_tasks(true);
         let due = Instant::now() + INTERVAL;
         let thread = std::thread::current().id();
@@ -50,11 +56,12 @@ pub async fn measure() {
         let late = due.elapsed();
         LONGEST_MICROS.fetch_max(late.as_micros() as u64, Relaxed);
 
-        // Processor time beyond the length of the sleep was used while this task was due. If the task has moved to
-        // another thread, the two times cannot be compared.
-        let held = processor_time().saturating_sub(computed_before + INTERVAL);
-        if held > COMPUTED_MAX && thread == std::thread::current().id() {
-            tracing::warn!("{REPORT} has computed for {held:.0?} without a break");
+        // The thread can have computed for at most `INTERVAL` before this task was due. So it has used all further
+        // processor time while this task was waiting to run.
+        let computed_while_due = processor_time().saturating_sub(computed_before + INTERVAL);
+        // If the task has moved to another thread, the processor times before and after cannot be compared.
+        if computed_while_due > COMPUTED_MAX && thread == std::thread::current().id() {
+            tracing::warn!("{REPORT} has computed for {computed_while_due:.0?} without a break");
         }
     }
 }

@@ -1,38 +1,43 @@
 //! Counts how often each kind of operation was done, and how long it took.
 //!
 //! A mount answers hundreds of thousands of requests a second from memory, on several threads. A counter that they
-//! share would cost each request the transfer of a cache line between processors. So each thread has counters of its
-//! own, and a reader adds them up. Recording costs about 20 ns, on any number of threads. Nothing is sampled.
+//! share would cost each request the transfer of a cache line between processors. So each thread has its own set of
+//! counters, a *shard*, and a reader adds the shards up. Recording costs about 20 ns, on any number of threads, so
+//! every operation is recorded.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The upper bounds of the buckets, in microseconds: from an answer out of memory to the time limit of an operation.
+/// The upper bounds of the buckets of a histogram, in microseconds. They range from an answer out of a cache to an
+/// operation that times out. One more bucket, without a bound, counts all slower operations.
 const BOUNDS_US: [u64; 14] =
     [10, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 500_000, 2_500_000, 10_000_000];
-/// The most threads that have counters of their own. Further ones share them.
+/// The number of shards. If there are more threads, several threads share a shard.
 const SHARDS: usize = 16;
 
 /// The counters of several kinds of operations.
 #[derive(Debug)]
 pub struct Timings {
+    /// The name of each kind of operation. A kind is identified by its position in this list.
     names: &'static [&'static str],
     /// The counters of the first shard, one for each name, then those of the second shard, and so on.
     counters: Box<[Counters]>,
 }
 
-/// The counters of one kind of operation in one shard. They fill two cache lines, because processors fetch these in
-/// pairs.
+/// The counters of one kind of operation in one shard. They are aligned to a pair of cache lines, because processors
+/// fetch cache lines in pairs, and no two shards should share a pair.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Counters {
+    /// How many operations fell into each bucket of [`BOUNDS_US`].
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
+    /// The total time of these operations.
     nanoseconds: AtomicU64,
 }
 
 const _: () = assert!(size_of::<Counters>() == 128);
 
-/// An operation in progress.
+/// An operation in progress. Dropping it records the operation.
 pub struct Running<'t> {
     timings: &'t Timings,
     kind: usize,
@@ -48,10 +53,11 @@ impl Drop for Running<'_> {
 /// What was recorded for one kind of operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
-    /// The upper bound of each bucket in seconds, and how many operations it has beyond the bucket before it. The last
-    /// bound is infinite.
+    /// For each bucket: its upper bound in seconds, and the number of its operations. The numbers are not cumulative.
+    /// The last bound is infinite.
     pub buckets: Vec<(f64, u64)>,
     pub count: u64,
+    /// The total time of all operations.
     pub seconds: f64,
 }
 
@@ -61,12 +67,12 @@ impl Timings {
         Timings { names, counters: std::iter::repeat_with(Counters::default).take(SHARDS * names.len()).collect() }
     }
 
-    /// Count an operation. `kind`: the position of its name. A kind beyond the names is ignored.
+    /// Count an operation that took `time`. `kind` is the position of its name; any other number is ignored.
     pub fn record(&self, kind: usize, time: Duration) {
-        let own_shard = self.counters.chunks(self.names.len()).nth(shard());
+        let own_shard = self.counters.chunks(self.names.len()).nth(shard_of_thread());
         let Some(counters) = own_shard.and_then(|shard| shard.get(kind)) else { return };
         let nanoseconds = time.as_nanos() as u64;
-        let bucket = BOUNDS_US.partition_point(|bound| bound * 1000 < nanoseconds);
+        let bucket = BOUNDS_US.partition_point(|bound_us| bound_us * 1000 < nanoseconds);
         counters.buckets[bucket].fetch_add(1, Relaxed);
         counters.nanoseconds.fetch_add(nanoseconds, Relaxed);
     }
@@ -76,6 +82,7 @@ impl Timings {
         Running { timings: self, kind, begun: Instant::now() }
     }
 
+    /// The histogram of each kind of operation that has a name.
     pub fn histograms(&self) -> impl Iterator<Item = (&'static str, Histogram)> {
         let named = self.names.iter().enumerate().filter(|(_, name)| !name.is_empty());
         named.map(|(kind, name)| (*name, self.histogram(kind)))
@@ -85,7 +92,7 @@ impl Timings {
     fn histogram(&self, kind: usize) -> Histogram {
         let mut counts = [0; BOUNDS_US.len() + 1];
         let mut nanoseconds = 0;
-        for counters in self.counters.iter().skip(kind).step_by(self.names.len()) {
+        for counters in self.counters.chunks(self.names.len()).map(|shard| &shard[kind]) {
             for (count, bucket) in counts.iter_mut().zip(&counters.buckets) {
                 *count += bucket.load(Relaxed);
             }
@@ -98,8 +105,8 @@ impl Timings {
     }
 }
 
-/// The shard of this thread.
-fn shard() -> usize {
+/// The number of the current thread's shard. Threads get the shards in turn.
+fn shard_of_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
         static OWN: usize = NEXT.fetch_add(1, Relaxed) % SHARDS;
