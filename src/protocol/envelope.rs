@@ -1,4 +1,9 @@
-//! What all requests and responses share: their kinds of messages, and how a deadline travels.
+//! What all requests and responses share: their message kinds, and the encoding of deadlines.
+//!
+//! Each message has a *kind*, one byte by which the receiver tells requests, responses and the messages of Raft apart.
+//!
+//! The clocks of machines differ, so a request cannot carry its deadline as a time. The sender converts the deadline to
+//! the milliseconds that are left ([`wait_ms`]), and the node converts these back ([`deadline`]).
 
 use keelfs_base::codec::{self, CodecError};
 use keelfs_net::Message;

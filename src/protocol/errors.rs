@@ -14,7 +14,7 @@ pub enum Failure {
     /// The state machine refused the command or query. The refusal is the same on all nodes.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No majority has answered in time. A command was not proposed, and will not be executed.
+    /// No majority has answered in time. If the request was a command, it was not proposed, and will not be executed.
     #[error("no majority answered in time: nothing was changed")]
     NoMajority,
     /// The command may have been executed, or may still be.
@@ -26,17 +26,18 @@ pub enum Failure {
     /// The node of this process has stopped or is stopping.
     #[error("keelfs has stopped: {0}")]
     Stopped(String),
-    /// The cluster works, but the call needs an inode that a client with write-behind has not returned in time. A
-    /// command will not be executed.
+    /// The cluster works, but the call needs an inode that is delegated to a client with write-behind, and that client
+    /// has not returned it in time. If the request was a command, it will not be executed.
     #[error("it is delegated to a mount with write-behind, which has not returned it in time: nothing was changed")]
     Borrowed,
-    /// The call has waited behind earlier changes of this client, which are queued or in flight. A command will not be
-    /// executed. No node sends this failure.
+    /// The call has timed out in the client, where it waited for the client's earlier changes, which are queued or in
+    /// flight. If the request was a command, it will not be executed. No node sends this failure.
     #[error("the cluster has not confirmed this client's earlier changes in time: this call has changed nothing")]
     Backlog,
 }
 
-/// The result of one try at one node: a refusal of the state machine is also an answer.
+/// The result of one try. The outer error means that the try got no result. The inner error is a result: the state
+/// machine has refused the command or query.
 pub type Tried<T> = Result<Result<T, Refusal>, TryError>;
 
 /// Why one try, at one node, had no result. "Not done" means that this try has certainly not executed the request.
@@ -63,20 +64,21 @@ pub enum TryError {
     /// The node has stopped or is stopping.
     #[error("the node has stopped: {why}")]
     Stopped { why: String },
-    /// Not done: the request needs an inode that a client with write-behind has not returned yet. Every other node
-    /// would wait for that inode too.
+    /// Not done: the request needs an inode that is delegated to a client with write-behind, and that client has not
+    /// returned it yet. Trying another node does not help, because every node would wait for that inode.
     #[error("the file is delegated to a mount with write-behind")]
     Borrowed,
     /// Not done, although the cluster may have a majority. Another node may answer.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Not done: the command is so old that its caller may have given up. Only the leader returns this error.
+    /// Not done: the command was sent so long ago that its caller may have given up. Only the leader returns this
+    /// error.
     #[error("the command is late")]
     Late,
 }
 
-/// Why one node cannot answer. The client does not learn the cause: it gets the same response as for
-/// [`TryError::NoMajority`], after which clients of all releases try again.
+/// Why one node cannot answer. The cause is not sent to the client. The client gets the same response as for
+/// [`TryError::NoMajority`], because clients of all releases try again after that response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     #[error("the node or its leader cannot be reached")]

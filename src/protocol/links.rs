@@ -1,8 +1,8 @@
 //! Connections to nodes, kept open while they are used.
 //!
 //! The messages on one connection wait behind each other. For example, the renewal of a lease would come too late
-//! behind megabytes of a file. So a process has a separate connection to a node for each [`ConnectionKind`]. Each
-//! function here makes one try, and never repeats a request.
+//! behind megabytes of a file. So a process has a separate connection, a [`Link`], to a node for each
+//! [`ConnectionKind`]. Each function here makes one *try*: it sends a request once, and never repeats it.
 
 use crate::errors::{TryError, Unavailable};
 use crate::request::{Call, Request};
@@ -26,13 +26,14 @@ const LINKS_MAX: usize = 96;
 /// Which of the connections to a node a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionKind {
-    /// For a node's requests for a read index.
+    /// For the requests by which a node asks the leader for the log index that it must apply before it serves a read.
     Confirm,
     /// For the renewals of a client's lease, and for probes of whether a node answers.
     Renewal,
     /// For requests that wait for events or locks.
     Events,
-    /// For the queued entries of write-behind. Requests on the other connections may be waiting for these entries.
+    /// For the queued changes of write-behind. They must not wait behind other requests, because those requests may
+    /// themselves be waiting until the queued changes have arrived.
     Queue,
     /// For other requests with little data.
     Small,
@@ -63,10 +64,12 @@ pub struct Links {
     pub own: Identity,
     open: Mutex<BTreeMap<Destination, Link>>,
     /// Limits how often a failed handshake is logged.
-    refusals: Repeated,
-    /// The cluster time in the last response that had one.
+    handshake_warnings: Repeated,
+    /// The cluster time in the last response that had one. A client sends it with its commands, so that the leader can
+    /// tell how old they are.
     pub heard: Mutex<Option<ClusterTime>>,
-    /// Cancelled when a node has said that `keelfs recover` has replaced our cluster with the node's cluster.
+    /// Cancelled when this process learns that its cluster is obsolete: `keelfs recover` has made a new cluster from
+    /// it, and a node of the new cluster has said so.
     pub superseded: CancellationToken,
 }
 
@@ -75,7 +78,7 @@ impl Links {
         Links {
             own,
             open: Mutex::default(),
-            refusals: Repeated::default(),
+            handshake_warnings: Repeated::default(),
             heard: Mutex::default(),
             superseded: CancellationToken::default(),
         }
@@ -85,15 +88,17 @@ impl Links {
     pub fn link(&self, to: Destination) -> Link {
         let mut open = self.open.lock();
         if open.len() >= LINKS_MAX {
-            // The members have changed many times. Calls in flight keep their connections.
+            // So many connections accumulate only if the members have changed many times. Those that are still needed
+            // are opened again. Calls in flight are not affected, because each has a clone of its link.
             open.clear();
         }
+        // A `Control` connection, as heartbeats use it too, is closed sooner if its data is not acknowledged.
         let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
         let connect = || Link::new(self.own.clone(), to.address, to.node, purpose);
         open.entry(to).or_insert_with(connect).clone()
     }
 
-    /// Send one request, and wait for the response with its body.
+    /// Send one encoded request, and wait for the response with its body.
     #[inline(never)]
     pub fn call(
         &self,
@@ -104,6 +109,7 @@ impl Links {
         Box::pin(self.exchange(to, request, deadline))
     }
 
+    /// The work of [`Links::call`]. It also sets `superseded` and `heard` from what the node has said.
     async fn exchange(
         &self,
         to: Destination,
@@ -121,8 +127,8 @@ impl Links {
             }
         };
 
-        // A response that cannot be decoded comes from a later release. The request has arrived, so its outcome is
-        // unknown.
+        // A node of a later release may send a response that this release cannot decode. That node has received the
+        // request, and may have executed it, so the outcome is unknown.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {
             tracing::warn!("cannot decode the response of {}: {e}", to.address);
             Response::Unknown
@@ -133,7 +139,7 @@ impl Links {
         Ok((decoded, response.body))
     }
 
-    /// As [`Links::call`], for a request whose type determines that of the response.
+    /// Send one request with [`Links::send`], and return its result, in the type that belongs to the request.
     pub async fn ask<C: Call>(
         &self,
         to: Destination,
@@ -145,8 +151,8 @@ impl Links {
         Ok((C::from_response(response)?, body))
     }
 
-    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`]. The kinds
-    /// of requests that have their own connection use it, whatever `to` says.
+    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`]. Requests
+    /// for the connections `Events` and `Queue` always use these, whatever `to.lane` says.
     #[inline(never)]
     pub fn send(
         &self,
@@ -164,24 +170,26 @@ impl Links {
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
             match self.exchange(to, message, deadline).await {
                 Ok(response) => Ok(response),
+                // A node of an earlier release refuses a message that it cannot decode.
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
-                    self.warn_client_of_refusal(&error);
+                    self.warn_of_failed_handshake(&error);
                     Err(lost(&error))
                 }
             }
         })
     }
 
-    /// In a client, log why no connection could be set up. Retries do not mend a failed handshake or a wrong date of a
-    /// certificate, and the programs on a mount get only an error number.
-    fn warn_client_of_refusal(&self, error: &NetError) {
-        if self.own.node.is_some() {
+    /// If this process is a client, log a failed handshake or a wrong date of a certificate. Retries do not mend these
+    /// errors. And the programs on a mount get only an error number, so the user would not learn the cause otherwise.
+    fn warn_of_failed_handshake(&self, error: &NetError) {
+        let is_node = self.own.node.is_some();
+        if is_node {
             return;
         }
         match error {
-            NetError::Handshake { why, .. } => self.refusals.warn(why, error),
-            NetError::CertificateDate { .. } => self.refusals.warn("date", error),
+            NetError::Handshake { why, .. } => self.handshake_warnings.warn(why, error),
+            NetError::CertificateDate { .. } => self.handshake_warnings.warn("date", error),
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 pub trait LocalNode: Send + Sync + 'static {
     fn identity(&self) -> &Identity;
 
-    /// If this node is a witness: a node to ask instead.
+    /// A witness serves no reads. So if this node is a witness, this returns the address of a node to ask instead.
     fn data_node(&self) -> Option<SocketAddr>;
 
     /// Answer one request of a client. Returns the response and its body.

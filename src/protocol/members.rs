@@ -1,4 +1,7 @@
-//! The members of a cluster, and changes of the membership. The log also stores [`Member`] in this encoding.
+//! The members of a cluster, and changes of the membership.
+//!
+//! A new node is first added as a learner, which only copies the log. When it has caught up, it gets its
+//! [`TargetRole`], usually that of a voter. A [`Member`] is stored in the log too, so its encoding must never change.
 
 use keelfs_net::{NodeAddress, NodeId};
 use serde::{Deserialize, Serialize};
@@ -28,7 +31,7 @@ impl Member {
 pub enum TargetRole {
     #[default]
     Voter,
-    /// A voter that replaces this node. The old node is removed in the same step.
+    /// A voter that replaces the node with this id. That node is removed in the same step.
     Instead(NodeId),
     /// The node stays a learner until it is promoted.
     Learner,
@@ -39,11 +42,12 @@ pub enum TargetRole {
 pub enum NodeKind {
     /// The node stores all contents.
     Data,
-    /// The node stores only the contents that too few data nodes have.
+    /// The node stores a content only until enough data nodes have it.
     Witness,
 }
 
-/// A change that an operator may request.
+/// A change of the membership that an operator may request. A released variant cannot get further fields, so there are
+/// three variants that add a node, and two that remove one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// Add a node, as a learner. Its node id is returned.
@@ -59,33 +63,33 @@ pub enum MemberChange {
     Remove {
         node: NodeId,
     },
-    /// As `Add`, for a node with a host name.
+    /// As `Add`, but the address (`place`) may have a host name.
     AddNamed {
         place: NodeAddress,
         name: String,
         becomes: TargetRole,
     },
-    /// Change the address of a node.
+    /// Change the address of a node to `place`.
     Move {
         node: NodeId,
         place: NodeAddress,
     },
-    /// As `AddNamed`, with the kind of the node. After `Add` or `AddNamed`, a node gets the kind of the node that it
-    /// replaces, or else is a data node.
+    /// As `AddNamed`, but the operator chooses the kind of the node. With `Add` and `AddNamed`, the new node is a data
+    /// node, unless it replaces a witness: then it is a witness too.
     AddAs {
         place: NodeAddress,
         name: String,
         becomes: TargetRole,
         kind: NodeKind,
     },
-    /// Remove several voters in one step.
+    /// Remove the voter `node` and the voters `others` in one step.
     RemoveWith {
         node: NodeId,
         others: BTreeSet<NodeId>,
     },
 }
 
-/// A change that was made.
+/// The result of a [`MemberChange`], with the id of the node that it concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChanged {
     Added(NodeId),
@@ -100,7 +104,7 @@ pub enum MemberChanged {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub leader: Option<NodeId>,
-    /// The voters are changing, so the old and the new set of voters both count.
+    /// A change of the voters is in progress (Raft's joint consensus), so the old and the new voters both count.
     pub changing: bool,
     pub nodes: BTreeMap<NodeId, RosterEntry>,
 }
@@ -110,7 +114,7 @@ pub struct Roster {
 pub struct RosterEntry {
     pub member: Member,
     pub voter: bool,
-    /// The number of the member's last start that the cluster knows.
+    /// How often the member has started, as far as the cluster knows. `None`: no start is recorded.
     pub incarnation: Option<u64>,
     /// The cluster knows that the member's log is durable up to this index.
     pub holds: u64,
@@ -131,7 +135,8 @@ pub struct FailureTolerance {
 }
 
 impl Roster {
-    /// `None`: this roster is not the leader's. Only the leader knows which nodes respond.
+    /// How many more voters may fail. `None` if this roster is not the leader's, because only the leader knows which
+    /// nodes respond.
     pub fn failure_tolerance(&self) -> Option<FailureTolerance> {
         let mut voters: usize = 0;
         let mut silent = Vec::new();

@@ -1,8 +1,9 @@
 //! The requests to a node, each with the type of its response.
 //!
 //! The macro `requests!` has one line for each request. For example, `GetClock {} -> Clock(u64)` defines the struct
-//! [`GetClock`], the variant `Request::GetClock`, and a [`Call`] that takes the `u64` out of `Response::Clock`. In all
-//! requests, `wait_ms` is the time that the node may take.
+//! [`GetClock`], the variant `Request::GetClock`, and an implementation of [`Call`] that takes the `u64` out of
+//! `Response::Clock`. In all requests, `wait_ms` is the time that the node may take. A request that returns no value
+//! has the response `Body(())`. Bulk data is in neither of these types, but in the *body* of the message.
 //!
 //! The fields of a released request cannot change. So a later addition is a new request that wraps the old one:
 //! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`HolderRead`] adds a session. A node unwraps them
@@ -31,14 +32,18 @@ use uuid::Uuid;
 
 /// The most bytes that one response to [`ReadFile`] contains.
 pub const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
-/// The most bytes of a response to [`GetActivity`], which has a label and a profile for each client, and the paths.
+/// The most bytes of a response to [`GetActivity`]: 1 KiB for the description of each client, and the busiest paths.
 const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX * PATH_BYTES_MAX;
 /// The most files that a mount reports as open.
 pub const OPEN_FILES_MAX: usize = 4096;
 /// The most mounts whose reports of open files a node collects.
 pub const REPORTING_MOUNTS_MAX: usize = 64;
-/// The most inodes in the [`fs::DeletedFilesFilter`] of a [`GetUsersOfDeleted`].
-const FORMER_INODES_MAX: usize = 8;
+/// The most inodes in the filter of a [`GetUsersOfDeleted`].
+const FILTER_INODES_MAX: usize = 8;
+/// The most bytes that an encoded inode number takes.
+const ENCODED_INO_BYTES_MAX: usize = 9;
+/// The most bytes of one mount's [`OpenFiles`]: its inode numbers, and 1 KiB for its label.
+const OPEN_FILES_BYTES_MAX: usize = OPEN_FILES_MAX * ENCODED_INO_BYTES_MAX + 1024;
 /// The most bytes that a response needs in addition to the requested data.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 256;
 
@@ -50,8 +55,8 @@ pub trait Call: Into<Request> + Send {
     /// Whether the request carries a client's command.
     const IS_COMMAND: bool = false;
 
-    /// Whether the response may mean that the leader lacks the body of the command (see
-    /// [`BODY_DROPPED`](crate::BODY_DROPPED)).
+    /// A client may repeat a command without its body, if it expects that the leader has kept the body. This tells
+    /// whether the response may mean that the leader has not (see [`BODY_DROPPED`](crate::BODY_DROPPED)).
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
@@ -62,7 +67,8 @@ pub trait Call: Into<Request> + Send {
     fn to_response(result: Result<Self::Response, TryError>) -> Response;
 }
 
-/// Defines the requests in the order of the wire format: name, fields, and the variant of [`Response`] with its type.
+/// Defines the requests in the order of the wire format. Each has a name, fields, and after the arrow, the variant of
+/// [`Response`] that answers it, with the type in that variant. Without an arrow, no [`Call`] is generated.
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty),* } $(-> $variant:ident($response:ty))?;)*) => {
         $(
@@ -100,7 +106,7 @@ macro_rules! requests {
             $($name($name),)*
         }
 
-        /// The types of requests.
+        /// The variants of [`Request`] without their fields, so that they can be converted to their positions.
         #[derive(Clone, Copy)]
         enum RequestType {
             $($name,)*
@@ -136,10 +142,10 @@ requests! {
     FetchBody { part: BodyPart } -> Body(());
     /// Get the total and the free space of the cluster.
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
-    /// From a node to the leader: get the number of bytes that a majority's disks have space for.
+    /// From a node to the leader: get the number of bytes that still fit on the disks of a majority.
     GetWritable {} -> Writable(u64);
-    /// Get the next orphans, above the inode `after`, for which this session must report whether it uses them. If the
-    /// response has a body, the node also wants a [`ReportOpenFiles`].
+    /// From a mount: get the orphans that this session has not yet reported as unused, with numbers above `after`. A
+    /// response with a body is also a signal: the node runs a [`ListOpenFiles`], and wants a [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
     /// Wait until the node's applied index is above `seen`, or the time is up. Returns that index.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
@@ -155,15 +161,17 @@ requests! {
     ChangeMembers { change: MemberChange, wait_ms: u32 } -> MembersChanged(Result<MemberChanged, String>);
     /// Test every invariant of the node's state. Returns the first one that does not hold.
     CheckState {} -> Checked(Option<String>);
-    /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many passes are waiting.
-    /// The node's status shows the progress and the result.
+    /// Request a pass of the scrub, which reads and verifies all that the node stores. Returns the number of the pass,
+    /// or `None` if too many passes are waiting. The node's status shows the progress and the result.
     StartScrub { repair: bool } -> Scrubbing(Option<u64>);
-    /// Test whether the node reaches a program at this address that answers with `token`. `Err` says why not.
+    /// Test whether the node can connect to an address, such as that of a future member. The sender listens there, and
+    /// proves that by answering with `token`. `Err` says why the test has failed.
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
-    /// As `ReadIndex`, after a majority has confirmed that the node leads.
+    /// As `ReadIndex`, but the leader does not rely on being trusted: it first lets a majority confirm that it leads.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
-    /// From a client with a cache: begin or renew the lease that has the number `client`. The client confirms that it
-    /// has dropped what the entries up to `dropped` touch. `None` gives the lease back.
+    /// From a client with a cache: begin or renew the lease that has the number `client`. With `dropped: Some(index)`,
+    /// the client confirms that it has dropped the cached answers that the entries up to that index touch. With
+    /// `dropped: None`, it gives the lease back.
     RenewLease { client: u64, dropped: Option<u64> } -> Renewal(Renewal);
     /// As `RunQuery`, for a client that wants to cache the answer.
     LeasedQuery { query: Query, wait_ms: u32 } -> LeasedAnswer(Box<LeasedAnswer>);
@@ -182,40 +190,43 @@ requests! {
     QueryView { at: LogIndex, query: Query } -> Answer(Result<Answer, Refusal>);
     /// As `ReadFile`, from a view.
     ReadView { at: LogIndex, range: FileRange, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From a client with a lease: the client needs no invalidations for the commands of its own session, from the
-    /// sequence number `first` on.
+    /// From a client with the lease `client`: tell the node which session is the client's own. The client invalidates
+    /// its cache for its own commands by itself. So from the sequence number `first` on, the node sends it no
+    /// invalidations for the commands of this session.
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
-    /// Get the events at or below a path that follow the entry `after` (`None`: the newest entry). The events of the
-    /// session `except` are left out, because its kernel has raised them. If there are no events, the node waits for
-    /// half of `wait_ms`.
+    /// Get the events, which describe changes, at or below `path`. They begin after the entry `after`, or with `None`,
+    /// after the newest entry. A mount names its own session as `except` to leave its own changes out, because its
+    /// kernel has already reported these to programs. If there are no events, the node waits for half of `wait_ms`.
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
     /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
-    /// A `Submit` with the newest cluster time that the client has `heard` of. If that time is too old, the command is
-    /// *late*, and is not proposed.
+    /// A `Submit` with `heard`, the newest cluster time that the client knows. If that time is too old, the caller may
+    /// have given up: the command is *late*, and is not proposed.
     TimelySubmit { submit: Submit, heard: ClusterTime };
     /// A `Propose` with the time of a `TimelySubmit`.
     TimelyPropose { propose: Propose, heard: ClusterTime };
     /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
-    /// order. The body of the message is the concatenation of their bodies. Without entries, the node reports the
-    /// client's delegation from its own state.
+    /// order. The body of the message is the concatenation of their bodies. The response describes the client's
+    /// delegation. If `entries` is empty, the node does not ask the leader, but responds from its own state.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
-    /// A query or a read from the holder of a delegation. It does not recall the delegation of the session `holder`.
+    /// A query or a read from the session `holder`, which has a delegation. A read of a delegated inode normally makes
+    /// the node end that delegation first, but a holder's own read must not.
     HolderRead { holder: SessionId, read: Read };
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
-    /// Get the labels of the mounts that may still use files which were deleted in this part of the tree.
+    /// Get the labels of the mounts that may still use deleted files. `place` selects the files by where they were.
     GetUsersOfDeleted { place: fs::DeletedFilesFilter, wait_ms: u32 } -> Labels(Vec<String>);
     /// Ask the mounts that use this node which files are open. Takes two seconds.
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
     /// From a mount: its open files, for a running `ListOpenFiles`.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
     /// From an idle mount: ask whether its session [holds nothing](fs::State::may_idle), and so may be renewed seldom.
-    /// A node whose state is older than `heard` says no.
+    /// `heard` is the newest cluster time that the mount knows. A node whose state is older than that says no, because
+    /// the state may lack the mount's last commands.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
-    /// Get the [waiting lock requests](fs::State::lock_waits) of a session and their hash, as soon as the hash differs
-    /// from `seen`, or the time is up.
+    /// Get up to `count_max` [waiting lock requests](fs::State::lock_waits) of a session, and the hash of that list.
+    /// `seen` is the hash from the previous response. The node responds when the hash differs, or the time is up.
     AwaitLocks { session: SessionId, seen: u128, count_max: u16, wait_ms: u32 } -> LockWaits((Vec<fs::LockWait>, u128));
 }
 
@@ -247,8 +258,8 @@ impl Request {
         }
     }
 
-    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are, and so do all requests if `holder`
-    /// is 0.
+    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are. No session has the id 0, so that
+    /// `holder` means "no holder", and nothing is wrapped.
     pub fn with_holder(self, holder: SessionId) -> Request {
         if holder == SessionId(0) {
             return self;
@@ -263,7 +274,8 @@ impl Request {
         HolderRead { holder, read }.into()
     }
 
-    /// Unwrap a [`HolderRead`] into the inner request and the holder. The holder of any other request is 0.
+    /// Unwrap a [`HolderRead`] into the inner request and the holder. Any other request is returned as it is, with the
+    /// session 0 for "no holder".
     pub fn without_holder(self) -> (Request, SessionId) {
         let Request::HolderRead(HolderRead { holder, read }) = self else { return (self, SessionId(0)) };
         match read {
@@ -280,19 +292,20 @@ impl Request {
             Request::Submit(submit) | Request::TimelySubmit(TimelySubmit { submit, .. }) => {
                 submit.request.command.is_newer_than_some_builds()
             }
+            // Later releases have added variants to `MemberChange`, and `Confirmed` to `Freshness`.
             Request::ChangeMembers(_) => true,
             Request::RunQuery(RunQuery { query, freshness, .. }) => {
                 *freshness == Freshness::Confirmed || query.is_newer_than_some_builds()
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
-            // The oldest release that matters here knows only the types before `RenewLease`.
+            // All supported releases know the types of requests that precede `RenewLease`.
             _ => self.position() >= RequestType::RenewLease as usize,
         }
     }
 
-    /// The most bytes that the response may have; 0 if it is always small.
+    /// The most bytes that the response may have, so that the node can reserve memory for it. 0 if it is always small.
     pub fn response_bytes(&self) -> usize {
-        let data = match self {
+        let data_bytes = match self {
             Request::HolderRead(_) => {
                 let (inner, _holder) = self.clone().without_holder();
                 return inner.response_bytes();
@@ -302,7 +315,7 @@ impl Request {
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
             Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
             Request::AwaitLocks(wait) => usize::from(wait.count_max) * size_of::<fs::LockWait>(),
-            Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * (OPEN_FILES_MAX * 9 + 1024),
+            Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * OPEN_FILES_BYTES_MAX,
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })
             | Request::LeasedQuery(LeasedQuery { query, .. })
@@ -312,14 +325,14 @@ impl Request {
             },
             _ => return 0,
         };
-        data + RESPONSE_HEAD_BYTES
+        data_bytes + RESPONSE_HEAD_BYTES
     }
 
     /// Check that a node may answer this request with this body. `Err` has the reason for refusing the request.
     pub fn check(&self, body: &Bytes) -> Result<(), &'static str> {
         match self {
-            // The answer to `Query::Content` has one piece for each extent, so its size has no bound. Only nodes run
-            // that query, for the range of one read.
+            // The answer to `Query::Content` lists each extent in a range, so its size has no bound. Only a node itself
+            // runs that query, for the limited range of one read.
             Request::RunQuery(RunQuery { query: Query::Content { .. }, .. })
             | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {
@@ -328,10 +341,11 @@ impl Request {
             Request::AwaitEvents(AwaitEvents { path, .. }) if path.len() > PATH_BYTES_MAX => {
                 Err("the path is too long")
             }
-            Request::GetUsersOfDeleted(request) if request.place.within.len() > FORMER_INODES_MAX => {
+            Request::GetUsersOfDeleted(request) if request.place.within.len() > FILTER_INODES_MAX => {
                 Err("the place has too many inodes")
             }
             Request::ReportOpenFiles(report) if report.files.len() > OPEN_FILES_MAX => Err("there are too many files"),
+            // Only the requests that carry commands may have a body.
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             Request::Flush(_) => Ok(()),
             Request::HolderRead(_) => {

@@ -1,5 +1,8 @@
 //! The responses of a node, and how errors travel in them.
 //!
+//! A message has a *header*, which is the encoded [`Response`], and a *body* for further bytes, such as those of a
+//! file.
+//!
 //! A client of an earlier release cannot decode a variant that was added later, and would send its command again and
 //! again. So a node sends such a response in a *compatible form*: the header has the most similar older response, and
 //! the body has what is new. For example, the refusal `QuotaExceeded` travels as `NoSpace` with the body "quota
@@ -20,16 +23,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The response of a node. The list of [requests](crate::Request) says which variant answers which request.
+/// The response of a node. The list of requests in `request.rs` says which variant answers which request, and what its
+/// value means. `NotLeader`, `Unknown` and `Failed` are the encodings of a [`TryError`], the error of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     Outcome(Outcome),
     Submitted(Submitted),
-    /// [`TryError::NotLeader`]
+    /// The node does not lead. `leader` is the leader with its address, if the node knows them.
     NotLeader {
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// [`TryError::Unknown`]
+    /// The request may have been executed, or may still be.
     Unknown,
     Index(LogIndex),
     Answer(Result<Answer, Refusal>),
@@ -46,7 +50,7 @@ pub enum Response {
     MembersChanged(Result<MemberChanged, String>),
     Checked(Option<String>),
     Scrubbing(Option<u64>),
-    /// The other cases of [`TryError`].
+    /// Any error other than `NotLeader` and `Unknown`.
     Failed(Failure),
     Reached(Result<(), String>),
     Renewal(Renewal),
@@ -57,37 +61,41 @@ pub enum Response {
     View(Option<LogIndex>),
     Events(Result<Events, Gap>),
     Format(u32),
+    /// For a client with write-behind: the status of its delegation.
     Receipt(Result<Box<DelegationStatus>, Refusal>),
     Activity(fs::Activity),
     Labels(Vec<String>),
     OpenFiles(Vec<OpenFiles>),
+    /// Whether an idle mount may renew its session seldom.
     Rest(bool),
+    /// The waiting lock requests of a session, and their hash.
     LockWaits((Vec<fs::LockWait>, u128)),
 }
 
-/// The response to [`Submit`](crate::Submit) on the wire.
+/// The response to [`Submit`](crate::Submit), by which a client sends a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Submitted {
-    /// See [`Executed`](crate::Executed).
+    /// The command has a result. `uncertain`: an earlier attempt may have been executed too.
     Outcome { outcome: Outcome, uncertain: bool },
-    /// This try has certainly not proposed the command.
+    /// This attempt has certainly not proposed the command.
     NotProposed,
-    /// [`TryError::Unknown`]
+    /// The command may have been executed, or may still be.
     Unknown,
-    /// [`TryError::Stopped`]
+    /// The node has stopped or is stopping, for this reason.
     Stopped(String),
-    /// [`TryError::Borrowed`]
+    /// The command was not executed, because it needs an inode that is delegated to another client.
     Borrowed,
 }
 
 impl Response {
     /// Encode this response, in its compatible form if it has one.
     ///
-    /// A response that cannot be encoded becomes a refused message with the reason. A response that is too large
-    /// becomes a failure that clients do not retry, because it would be too large at every node.
+    /// If the response cannot be encoded, the message tells the client that its request is refused, and why. If the
+    /// response is too large, the client gets `Failure::Damaged`. Clients do not retry after that failure, and a retry
+    /// would be useless, because the response would be too large at every node.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
-            Some((older, body)) => older.encode(body),
+            Some((older, body_of_form)) => older.encode(body_of_form),
             None => self.encode(body),
         }
     }
@@ -104,13 +112,15 @@ impl Response {
         }
     }
 
+    /// Decode a response. A compatible form becomes the exact response again.
     pub fn from_message(message: &Message) -> Result<Response, CodecError> {
-        let older: Response = decode("response", message, KIND_RESPONSE)?;
-        Ok(older.restored_from(&message.body))
+        let received: Response = decode("response", message, KIND_RESPONSE)?;
+        Ok(received.restored_from(&message.body))
     }
 
-    /// The committed cluster time in the body of a response to a command. Nodes send that time once they all know
-    /// [`TimelySubmit`](crate::TimelySubmit).
+    /// The cluster time in the body of a response to a command. The client sends that time with its next command, to
+    /// show that the command is recent ([`TimelySubmit`](crate::TimelySubmit)). `None` for other responses, and while
+    /// some node runs a release that does not know `TimelySubmit`.
     pub fn time(&self, body: &[u8]) -> Option<ClusterTime> {
         if !matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. }) {
             return None;
@@ -138,7 +148,8 @@ impl From<TryError> for Response {
     fn from(error: TryError) -> Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
-            // Clients of all releases then try again, with the time in this response.
+            // A late command carried a cluster time that was too old. No response says that, but clients of all
+            // releases retry after `NotLeader`. The retry carries the newer time from the body of this response.
             TryError::Late => Response::NotLeader { leader: None },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
             TryError::Unavailable(cause) => {
@@ -156,6 +167,7 @@ impl From<TryError> for Response {
 
 /// The compatible forms of responses, which the first comment of this file explains.
 impl Response {
+    // The bodies that mark a compatible form.
     const BORROWED: &[u8] = b"inode borrowed";
     const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
 
@@ -169,7 +181,8 @@ impl Response {
                 (Response::Submitted(Submitted::Outcome { outcome, uncertain }), Self::QUOTA_EXCEEDED)
             }
             Response::Receipt(Ok(ref status)) => {
-                // Earlier releases lack the field `answered`, so the header omits it.
+                // The field `answered`, the leader's clock at this response, was added later. The encoding of the
+                // status skips that field, so the header needs no change, and the body carries the field.
                 let time = codec::encode("time", &status.answered).unwrap_or_default();
                 return Some((Cow::Borrowed(self), time.into()));
             }

@@ -1,4 +1,7 @@
-//! For tests: nodes that follow a script, over real connections.
+//! For tests: fake nodes that follow a script, over real connections.
+//!
+//! For example, the script `[Act::Die]` makes a node that breaks its connection at the first request, so that a test
+//! can check how a client fails over.
 
 use crate::request::Request;
 use crate::response::Response;
@@ -70,12 +73,13 @@ impl Scripted {
     }
 }
 
-/// The identity of a node in the cluster of all scripted nodes.
+/// The identity of a scripted node. All scripted nodes belong to one cluster, whose id is an arbitrary constant.
 pub fn identity(node: NodeId) -> Identity {
     Identity { cluster: uuid::Uuid::from_u128(3), node: Some(node), start: Default::default(), keys: None }
 }
 
-/// An address that refuses every connection as long as the socket exists.
+/// An address that refuses every connection, and the socket that reserves the address. The socket is bound but does not
+/// listen. Keep it as long as the address is used, so that no other test gets the port.
 pub fn nobody() -> (SocketAddr, TcpSocket) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((std::net::Ipv4Addr::LOCALHOST, 0).into()).unwrap();

@@ -13,13 +13,13 @@ pub struct NodeStatus {
     pub address: SocketAddr,
     /// The process id on the node's machine.
     pub pid: u32,
-    /// The version of the program.
+    /// The release of keelfs that the node runs.
     pub version: String,
-    /// The number of starts of this data directory.
+    /// How often a node has started with this data directory.
     pub incarnation: u64,
-    /// A random number for this start.
+    /// A random number that identifies the current start of the node.
     pub run: u64,
-    /// The index of the last entry that is committed, and durable in the node's log.
+    /// The node holds the log up to this index: the entries up to it are committed, and durable on the node's disk.
     pub holds: u64,
     /// The mount points that belong to this node.
     pub mounts: Vec<String>,
@@ -48,13 +48,15 @@ pub struct ReplicaStatus {
     pub log_bytes: u64,
     pub compared: Comparison,
     pub scrub: ScrubStatus,
-    /// The bytes that can be written on this node's disk before the reserve is used.
+    /// The bytes that can still be written to this node's disk, without the space that the node reserves for a full
+    /// disk.
     pub free_bytes: u64,
     /// The disk is full: this node accepts no command that makes the tree grow.
     pub storage_full: bool,
 }
 
-/// The result of the last comparison of the replicas.
+/// The result of the last comparison of the replicas. The nodes regularly compare the hashes of their states at one log
+/// index, to detect a replica that has diverged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The index at which the states were compared.
@@ -65,21 +67,22 @@ pub struct Comparison {
     pub differ: Vec<NodeId>,
 }
 
-/// The findings of the current pass of the scrub, or of the last one.
+/// The progress and the findings of the *scrub*, which reads and verifies all that a node stores. One run through the
+/// data is a *pass*. The findings are those of the current pass, or else of the last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
     pub running: bool,
     /// The passes that were completed since this process started.
     pub passes: u64,
-    /// The number of the last requested pass that is done.
+    /// Clients can request passes, which get consecutive numbers. This is the number of the last one that is done.
     pub demand_done: u64,
-    /// The records and bytes that were read.
+    /// How many records of the log, and how many bytes, the pass has read.
     pub records: u64,
     pub bytes: u64,
-    /// How many parts were damaged or missing, and how many of them were repaired.
+    /// How many parts of the stored data were damaged or missing, and how many of them were repaired (`mended`).
     pub damaged: u64,
     pub mended: u64,
-    /// The first of the damaged or missing parts.
+    /// Details of the first few damaged or missing parts.
     pub findings: Vec<Finding>,
 }
 

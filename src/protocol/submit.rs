@@ -1,4 +1,8 @@
-//! The command of a client, and its outcome in a form that all releases understand.
+//! How a client submits a command, and how the result is translated to and from a [`Response`].
+//!
+//! A client sends a [`Submit`] to any node, which has the leader propose the command. One such attempt is a *try*. The
+//! client must know whether a failed try may have executed the command, so the response [`Submitted`] distinguishes
+//! "not proposed" from "unknown".
 
 use crate::errors::TryError;
 use crate::request::{Call, Request, Submit, TimelySubmit};
@@ -9,21 +13,22 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
 /// The leader's refusal of a command whose body is missing.
 ///
-/// After a command was refused as late, its client sends it again without the body, which the leader should have kept.
-/// If the leader no longer has the body, all releases respond with this refusal. No program sees the refusal, because
-/// the client then sends the body again.
+/// The leader refuses a command as *late* if the command was sent too long ago, but keeps its body for a while. So the
+/// client repeats the command without the body. If the leader no longer has the body, it responds with this refusal, in
+/// all releases. No program sees the refusal, because the client then sends the command with its body again.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
 
 /// The result of a submitted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
     pub outcome: Outcome,
-    /// An earlier try of the same command may have been executed. If this try was refused before it reached the log,
-    /// the refusal therefore does not prove that nothing was changed.
+    /// An earlier try of the same command may have been executed. That matters if the last try was refused before it
+    /// reached the log, as for a full disk: such a refusal then does not prove that nothing was changed.
     pub uncertain: bool,
 }
 
-// Earlier names, kept for programs that use the library. A response translates itself when it is encoded and decoded.
+// Earlier names, kept for programs that use the library. keelfs no longer needs these two functions: encoding a
+// response now converts it to the form that all releases understand, and decoding restores it.
 #[doc(hidden)]
 impl Executed {
     pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
@@ -45,6 +50,7 @@ impl Call for Submit {
     fn from_response(response: Response) -> Result<Executed, TryError> {
         match response {
             Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
+            // The response does not say why the command was not proposed. Any node may be tried next.
             Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
             Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
             Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
@@ -67,7 +73,8 @@ impl Call for Submit {
     }
 }
 
-/// A [`Submit`] becomes a [`TimelySubmit`] if its client has heard of a cluster time.
+/// If the client knows a cluster time (`heard`), its [`Submit`] becomes a [`TimelySubmit`], which carries that time.
+/// From the time, the leader can tell whether the command is late.
 impl From<(Submit, Option<ClusterTime>)> for Request {
     fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
         match heard {
@@ -77,7 +84,7 @@ impl From<(Submit, Option<ClusterTime>)> for Request {
     }
 }
 
-/// What a client sends for a command: a [`Submit`], and the newest cluster time that the client has heard of, if any.
+/// What a client sends for a command: a [`Submit`], and the newest cluster time that the client knows, if any.
 impl Call for (Submit, Option<ClusterTime>) {
     type Response = Executed;
     const IS_COMMAND: bool = true;
@@ -95,8 +102,8 @@ impl Call for (Submit, Option<ClusterTime>) {
     }
 }
 
-/// Refuse a body that is too large, or whose length is not that of the command. The state machine checks everything
-/// else.
+/// Refuse a body that is too large, or whose length differs from the length that the command states. The state machine
+/// does not see bodies, so it cannot check these two things. It checks everything else.
 pub fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
     match body.len() {
         bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),

@@ -1,4 +1,8 @@
 //! The values in requests and responses about files, leases and events.
+//!
+//! The types for leases keep a client's cache correct. With each answer, the node lists the *objects*, inodes and
+//! names, on which the answer depends. With each renewal of the lease, it lists the objects that log entries have
+//! touched since. The client then drops the answers that depend on a touched object.
 
 use keelfs_fs::{Answer, Event, Ino, LogIndex, Object, Refusal};
 use serde::{Deserialize, Serialize};
@@ -14,7 +18,7 @@ pub enum Freshness {
     Confirmed,
 }
 
-/// The version and the size of a file at one log index.
+/// The version and the size that a file had when a node read from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub version: LogIndex,
@@ -60,8 +64,8 @@ pub struct Capacity {
 /// What a client with a lease must drop from its cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invalidation {
-    /// The client confirms the invalidation by sending this number as `dropped` in its next
-    /// [`RenewLease`](crate::RenewLease).
+    /// The invalidation covers the log entries up to this index. The client confirms the invalidation by sending this
+    /// index as `dropped` in its next [`RenewLease`](crate::RenewLease).
     pub through: u64,
     /// The objects that log entries have touched. `None`: the client must drop everything.
     pub objects: Option<Vec<Object>>,
@@ -71,7 +75,8 @@ pub struct Invalidation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     pub invalidation: Invalidation,
-    /// The length of the lease, counted from when the client sent its request. 0: the client may cache nothing.
+    /// The length of the lease in microseconds, counted from when the client sent its request. 0 means that the client
+    /// has got no lease, and may cache nothing.
     pub lease_us: u64,
 }
 
@@ -81,7 +86,7 @@ pub struct LeasedAnswer {
     pub answer: Result<Answer, Refusal>,
     /// The client may cache the answer until one of these objects is touched. `None`: the answer must not be cached.
     pub dependencies: Option<Vec<Object>>,
-    /// The inodes in the answer that have no extended attributes.
+    /// The inodes in the answer that have no extended attributes. The client need not ask for their attributes.
     pub without_xattrs: Vec<Ino>,
 }
 
@@ -93,11 +98,12 @@ pub struct LeasedHead {
     pub dependencies: Option<Vec<Object>>,
 }
 
-/// The next events for one watcher. The events of one log entry are never split between two responses.
+/// The next events, which describe changes by path, for a watcher such as `keelfs watch`. The events of one log entry
+/// are never split between two responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
     pub events: Vec<Event>,
-    /// The last entry that was examined.
+    /// The last log entry that the node has examined for events. The watcher continues after it.
     pub through: LogIndex,
 }
 
