@@ -45,9 +45,9 @@ pub struct ClientActivity {
 pub enum ClientKind {
     /// A mount that has registered.
     Mount(MountProfile),
-    /// A mount that has not registered, although the format of the state allows registration.
+    /// A mount of an earlier release: it has not registered, although the format of the state allows that.
     OldMount,
-    /// A mount that could not register, because no mount can until all nodes are upgraded.
+    /// A mount of any release in a cluster whose format does not allow registration yet, as during an upgrade.
     UnknownMount,
     /// A client that is not a mount.
     Other,
@@ -62,13 +62,15 @@ pub struct PathActivity {
     pub load: Load,
 }
 
-/// Selects deleted files by the place in the tree at which they had their last name. After a restore, a client asks
-/// with such a filter which mounts still use the replaced files.
+/// Selects deleted files by the place in the tree at which they had their last name.
+///
+/// For example, a restore of `/app` deletes the old files, but programs may still have them open. The client then asks
+/// with such a filter which mounts still use those files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedFilesFilter {
     /// Selects these inodes, and everything that is or was below them.
     pub within: Vec<Ino>,
-    /// Also selects each directory that was deleted directly in this directory, with its files. The names of deleted
-    /// directories are unknown, so no single one can be selected.
+    /// Also selects all deleted directories whose parent was this directory, with their files. The state does not keep
+    /// the names of deleted directories, so the filter cannot select one of them by its name.
     pub directories_in: Option<Ino>,
 }

@@ -22,11 +22,12 @@ pub enum RenameMode {
     Replace,
     NoReplace,
     Exchange,
-    /// As `Replace`, and leaves a character device 0:0 at the old name: overlayfs reads it as a deleted name.
+    /// As `Replace`, and leaves a character device 0:0 at the old name. For overlayfs, that device marks a deleted
+    /// name.
     Whiteout,
 }
 
-/// The precondition of [`Command::Put`](crate::Command::Put).
+/// The precondition of [`Command::Put`](crate::Command::Put), which creates a file or replaces its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
     Anything,
@@ -34,7 +35,7 @@ pub enum Expected {
     Version(LogIndex),
 }
 
-/// Change of a deadline.
+/// What a command does with the deadline at which an inode expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpiryChange {
     Keep,
@@ -43,13 +44,14 @@ pub enum ExpiryChange {
     After {
         ns: u64,
     },
-    /// Seconds since 1970. Converted to cluster time when the entry is applied, by the clock of the leader that
-    /// proposed it.
+    /// A wall-clock time, in seconds since 1970. Deadlines are cluster times, so the state machine converts this time
+    /// when it applies the entry. It uses the wall-clock time that the leader has put into the entry.
     At {
         unix_seconds: i64,
     },
-    /// As `At`, but the deadline holds only inside a folder for temporary files. A backup saves such deadlines. For an
-    /// inode outside such a folder, the effect is that of `Clear`. Since format 15.
+    /// As `At`, but the deadline holds only while the inode is in a folder for temporary files. For an inode that is
+    /// outside such a folder, the effect is that of `Clear`. A restore uses this variant for a file that had its
+    /// deadline from its folder. Since format 15.
     InsideAt {
         unix_seconds: i64,
     },
@@ -94,7 +96,9 @@ pub struct AttributeChanges {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum XattrMode {
     Any,
+    /// The attribute must not exist yet.
     Create,
+    /// The attribute must exist.
     Replace,
 }
 
@@ -103,7 +107,7 @@ pub enum XattrMode {
 pub enum AclKind {
     /// Controls access to the inode.
     Access,
-    /// The list of a directory that new inodes in the directory inherit.
+    /// Only on a directory: the list that new inodes in the directory inherit.
     Default,
 }
 
@@ -131,7 +135,7 @@ pub enum LockOwner {
     Flock(u64),
 }
 
-/// A queued request of a session for a lock.
+/// A session's request for a lock, which waits until a conflicting lock is released.
 pub type LockWait = (Ino, LockOwner, LockRange);
 
 /// The bytes `start..=end`. `end` is `u64::MAX` for a range without an end.

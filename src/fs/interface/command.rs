@@ -25,12 +25,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 /// A command and what is needed to execute it exactly once (Ongaro's thesis, section 6.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// `SessionId(0)` for [`Command::OpenSession`] and for the commands of nodes: [`Command::Expire`],
-    /// [`Command::EndSession`], [`Command::Tick`], [`Command::Node`]. All others need a session.
+    /// The session that sends the request. `SessionId(0)` stands for no session. It is used for
+    /// [`Command::OpenSession`], and for the commands that nodes propose, such as [`Command::Expire`].
     pub session: SessionId,
+    /// The number of the request within its session. A retry has the same number, and gets the stored reply.
     pub sequence: Sequence,
-    /// The client has a reply to every request with a lower sequence number, or has abandoned the request. The state
-    /// machine deletes the replies to those requests, and no longer executes them.
+    /// The lowest sequence number for which the client still awaits a reply. It has a reply to each earlier request, or
+    /// has abandoned it. So the state machine deletes the stored replies to those requests, and no longer executes
+    /// them.
     pub first_outstanding: Sequence,
     pub credentials: Credentials,
     pub command: Command,
@@ -49,8 +51,10 @@ impl Request {
     }
 }
 
-/// A change of the state. Commands are encoded by their position, so the groups at the end follow the formats that have
-/// added them.
+/// A change of the state. Commands are encoded by their position, so new ones are added at the end. That is why the
+/// first groups are by subject, and the later groups by the format of the state that has added them.
+///
+/// A name such as `user.keelfs.ttl` in a comment is the extended attribute by which programs request the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     // --- sessions and time
@@ -58,14 +62,14 @@ pub enum Command {
     OpenSession {
         label: String,
     },
-    /// Keep the session alive, and release the orphans in `closed`: the session does not have them open.
+    /// Keep the session alive, and report that its programs do not have the orphans in `closed` open.
     KeepAlive {
         closed: Vec<Ino>,
     },
-    /// End the session of this request. Its locks, orphans and ephemeral files are deleted.
+    /// End the session of this request. That releases its locks and its orphans, and deletes its ephemeral files.
     CloseSession,
-    /// Proposed by the leader: end a session whose last request is older than the time to live. Has no effect if the
-    /// session was active after `last_seen`.
+    /// Proposed by the leader: end a session that has been silent for longer than its lifetime. `last_seen` is the time
+    /// of its last request, as the leader saw it. The command has no effect if the session has been active since.
     EndSession {
         session: SessionId,
         last_seen: ClusterTime,
@@ -112,7 +116,8 @@ pub enum Command {
         mode: RenameMode,
         /// The inode that the proposer saw at `from`. `None` skips the comparison.
         moved: Option<Ino>,
-        /// What the proposer saw at `to`: an inode, or `Some(None)` for a free name. `None` skips the comparison.
+        /// What the proposer saw at `to`. `Some(Some(ino))`: that inode. `Some(None)`: the name was free. `None`: the
+        /// comparison is skipped.
         replaced: Option<Option<Ino>>,
     },
 
@@ -177,25 +182,26 @@ pub enum Command {
         ino: Ino,
         name: Bytes,
     },
-    /// Set an access control list, in the kernel's format; `None` removes it. An access list also sets the mode, and
-    /// clears the setgid bit unless `keep_setgid` is set.
+    /// Set an access control list, in the kernel's format; `None` removes it. A list of the kind `Access` also sets the
+    /// inode's mode, and clears the setgid bit unless `keep_setgid` is set.
     SetAcl {
         ino: Ino,
         kind: AclKind,
         acl: Option<Bytes>,
         keep_setgid: bool,
     },
-    /// `user.keelfs.replace-if`; `None` clears it.
+    /// `user.keelfs.replace-if`: the next rename of this file succeeds only if the file that it replaces has this
+    /// version. `None` removes the condition.
     SetReplaceIf {
         ino: Ino,
         version: Option<LogIndex>,
     },
-    /// `user.keelfs.ttl` and `user.keelfs.expires`.
+    /// `user.keelfs.ttl` and `user.keelfs.expires`: change the deadline at which the inode expires.
     SetExpiry {
         ino: Ino,
         expiry: ExpiryChange,
     },
-    /// `user.keelfs.default-ttl`, in nanoseconds; `None` clears it.
+    /// `user.keelfs.default-ttl`: new files in this directory expire after so many nanoseconds. `None` clears that.
     SetDefaultTtl {
         ino: Ino,
         ttl_ns: Option<u64>,
@@ -208,8 +214,8 @@ pub enum Command {
 
     // --- locks
     /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock
-    /// conflicts, the request is queued: the reply is `Waiting`, and
-    /// [`Query::LockStanding`](crate::Query::LockStanding) shows the grant.
+    /// conflicts, the request is queued, and the reply is `Waiting`. The client can then ask with
+    /// [`Query::LockStanding`](crate::Query::LockStanding) whether it has got the lock.
     Lock {
         ino: Ino,
         owner: LockOwner,
@@ -218,7 +224,7 @@ pub enum Command {
         pid: u32,
         wait: bool,
     },
-    /// Cancel a queued request. Returns `Locked` if it was granted before.
+    /// Cancel a queued request for a lock. If the lock has been granted meanwhile, the reply is `Locked`.
     CancelLock {
         ino: Ino,
         owner: LockOwner,
@@ -231,7 +237,7 @@ pub enum Command {
     },
 
     // --- nodes
-    /// Only outside sessions, and never from a client.
+    /// Change the cluster's records about its nodes. Only nodes send this command, without a session.
     Node(NodeCommand),
 
     // --- since format 3
@@ -242,7 +248,8 @@ pub enum Command {
         mode: u32,
         umask: u32,
     },
-    /// As `Link`, but the inode may be without a name. The proposer checks whether it may get one.
+    /// As `Link`, but the inode may be without a name, like a file from `MakeNameless`. The state machine does not
+    /// check whether such an inode may get a name: the proposer must do that.
     LinkNameless {
         ino: Ino,
         parent: Ino,
@@ -255,9 +262,11 @@ pub enum Command {
         ino: Ino,
         quota: Quota,
     },
-    /// Exchange the entries and the attributes of `directory` with those of its subdirectory `inner`, which is at
-    /// `name` and keeps that name. In this way a new tree can replace the tree of the root, which cannot be renamed,
-    /// and `directory` stays the same inode for everybody who uses it.
+    /// Exchange the entries and the attributes of `directory` with those of its subdirectory `inner`. Only the entry
+    /// for `inner` itself, which has the name `name`, stays in `directory`.
+    ///
+    /// A tree that was prepared in `inner` thus replaces the old tree in one step. Unlike a rename, this also works for
+    /// the root, and `directory` stays the same inode for the programs that use it.
     ExchangeEntries {
         directory: Ino,
         name: Name,
@@ -265,8 +274,8 @@ pub enum Command {
     },
 
     // --- since format 6
-    /// As `Write`, but bytes beyond the end of the file are left out. Mounts write the pages of a mapping in this way,
-    /// because such a page must not undo a truncation.
+    /// As `Write`, but bytes beyond the end of the file are left out. Mounts use this for the pages of a memory
+    /// mapping: if the file was truncated meanwhile, writing such a page back must not extend the file again.
     Overwrite {
         ino: Ino,
         offset: u64,
@@ -280,20 +289,24 @@ pub enum Command {
     SetLifetime {
         ns: u64,
     },
-    /// Programs have closed these files after changing them. The command only produces events.
+    /// Programs have closed these files after changing them. The command changes no file, but tells watchers such as
+    /// `keelfs watch` about the closes.
     Closed {
         inodes: Vec<Ino>,
     },
-    /// Keep the body for a transaction of this session, as a *piece*: a file without a name.
+    /// Store the body as a *piece*: a file without a name, which a later command of this session, such as
+    /// `Transaction`, makes part of a file's content.
     Stage {
         length: u32,
     },
-    /// Execute several steps together, or none. The reply is `Committed` or `Aborted`. The transaction is refused as
-    /// `Raced` if the versions of its pieces are too old.
+    /// Execute several steps together, or none. The reply is `Committed` or `Aborted`.
+    ///
+    /// The changed files take over the versions of the transaction's pieces, and a file's version must never fall. So
+    /// the transaction is refused as `Raced` if the pieces are too old for that.
     Transaction(Box<Transaction>),
 
     // --- since format 8
-    /// As `Put`, with the content of the file `source` in the same directory, which is removed.
+    /// As `Put`, but the new content is not a body. It is that of `source`, another file in `parent`, which is removed.
     PutFile {
         parent: Ino,
         source: (Name, Ino),
@@ -302,21 +315,22 @@ pub enum Command {
         expiry: ExpiryChange,
         mode: u32,
     },
-    /// Changes nothing. The leader proposes no later command that was sent before this one.
+    /// Changes nothing in the state. But after this command, the leader proposes no command that a client had sent
+    /// before it. So the delayed writes of a program that has lost a lock are not executed.
     Barrier,
 
     // --- since format 9
-    /// An entry of the queue of a client that writes behind. [`Queued::number`] ensures that the entries are executed
-    /// once, and in order.
+    /// The next item from the queue of a client with write-behind.
     Queued(Queued),
-    /// Proposed by a node for a query that waits: ask the holder of this delegation to return it.
+    /// Ask the client that holds a delegation to return it. A node proposes this when a query needs a delegated inode.
     Recall(Blocked),
 
     // --- since format 10
     Snapshot(SnapshotCommand),
 
     // --- since format 11
-    /// A client tells how many changes it had queued when its earlier session lost a delegation.
+    /// An earlier session of this client has ended with a delegation, so its queued changes are lost. The client
+    /// reports how many there were.
     ReportLoss {
         session: SessionId,
         changes: u32,
@@ -330,7 +344,8 @@ pub enum Command {
     /// Mark the session of this request as that of a mount. Such a session may outlive its lifetime while no other
     /// client needs what the session holds.
     RegisterMount(MountProfile),
-    /// A mount reports all programs that it fences now, and the programs that it has restarted since its last report.
+    /// A mount reports the programs that have lost a lock or changes: all that are fenced now, and those that the mount
+    /// has restarted since its last report.
     ReportPrograms {
         fenced: Vec<HitProgram>,
         restarted: Vec<HitProgram>,
@@ -342,14 +357,15 @@ pub enum Command {
         ino: Ino,
         ttl_ns: u64,
     },
-    /// As `Replace`, with the content of these [pieces](Command::Stage).
+    /// As `Replace`, but the new content is not a body. It is that of these pieces, which `Stage` has stored.
     ReplaceStaged {
         ino: Ino,
         expected: LogIndex,
         expiry: ExpiryChange,
         pieces: Vec<Ino>,
     },
-    /// As `SetExpiry`, but the inode may be without a name. The proposer checks that it has never had one.
+    /// As `SetExpiry`, but the inode may be without a name. The proposer must check that the inode is a new file from
+    /// `MakeNameless`, and not a deleted one.
     SetNamelessExpiry {
         ino: Ino,
         expiry: ExpiryChange,
@@ -363,10 +379,14 @@ pub enum Command {
     },
 }
 
-/// One entry of the queue of a client that writes behind.
+/// One item of the queue of a client with write-behind. It becomes one log entry.
+///
+/// Such a client first gets a delegation of some inodes. It then executes commands on its private copy of these inodes,
+/// the *shadow*, and sends the commands to the cluster later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queued {
-    /// The position in the queue. The numbers of a session are consecutive.
+    /// The position in the queue. The numbers of a session are consecutive, so that the state machine can execute the
+    /// items once, and in order.
     pub number: u64,
     pub step: QueuedStep,
 }
@@ -375,8 +395,8 @@ pub struct Queued {
 pub enum QueuedStep {
     /// Begin a delegation, or add inodes to it.
     Grant(Grant),
-    /// Execute these changes. The body of the entry contains their bodies, one after the other. At most one file gets a
-    /// new version (invariant I18 of [`State`](crate::State)).
+    /// Execute these changes. The body of the entry contains their bodies, one after the other. The changes give a new
+    /// version to at most one file, because that version is the entry's index, and no two files may share a version.
     Changes(Vec<Change>),
     /// End the delegation.
     Return,
@@ -400,8 +420,11 @@ fn encode_nested<S: Serializer>(command: &Command, serializer: S) -> Result<S::O
     serializer.serialize_bytes(&encoded)
 }
 
-/// Decode the command of a [`Change`]. Deeply nested `Queued` commands would overflow the stack of the decoder. So all
-/// variants after `Barrier` are refused before they are decoded; `Queued` is the first of them.
+/// Decode the command of a [`Change`].
+///
+/// A `Queued` command contains commands. So a malformed message could nest `Queued` so deeply that the decoder's stack
+/// overflows. To prevent that, `Queued` is refused before it is decoded, and so are all later variants, none of which
+/// can be queued. The last variant before `Queued` is `Barrier`.
 fn decode_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
     let encoded = Bytes::deserialize(deserializer)?;
     let last_allowed = codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?;

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first format of the state that has delegations.
 pub const DELEGATIONS_FORMAT: u32 = 9;
-/// The first format in which a silent holder keeps a delegation that nobody needs, and in which losses are recorded.
+/// The first format with *courtesy*: a silent holder keeps its delegation as long as no other client needs the inodes.
+/// From this format on, the cluster also records each delegation that ends without being returned.
 pub const COURTESY_FORMAT: u32 = 11;
 
 /// A request to add inodes to the delegation of a session. A grant never waits: it leaves out each inode that the
@@ -18,20 +19,23 @@ pub const COURTESY_FORMAT: u32 = 11;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub inodes: Vec<Ino>,
-    /// The newest format whose rules the client can predict.
+    /// The newest format of the state that the client knows. The client must predict the results of its changes, so it
+    /// gets no delegation if the state has a newer format.
     pub format: u32,
     /// How long the session may be silent before the delegation ends.
     pub lifetime_ns: u64,
-    /// The directory to which the client's certificate is scoped, if any. The client's node has looked the directory
-    /// up.
+    /// The directory to which the client's certificate is scoped, if any. Only inodes within it are granted. The
+    /// certificate has a path, which the client's node has resolved to this inode.
     pub within: Option<Ino>,
 }
 
 /// The delegation that must end before a request can be executed, and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
-    /// Identifies the delegation, by the entry with its first grant. A request may also wait for a lock of a silent
-    /// mount that has no delegation. Then this is the entry that has opened the session of that mount.
+    /// Identifies the delegation, by the index of the entry with its first grant.
+    ///
+    /// A request can also be blocked without a delegation: by a lock that a silent mount keeps through courtesy. Then
+    /// this is the index of the entry that has opened the session of that mount.
     pub delegation: LogIndex,
     pub cause: Cause,
 }
@@ -41,20 +45,20 @@ pub struct Blocked {
 pub enum Cause {
     /// Another client needs this inode.
     Inode(Ino),
-    /// The whole tree is read at one index, for a view or a snapshot.
+    /// A view or a snapshot is about to capture the whole tree at one index, and must contain the queued changes.
     View,
-    /// A quota or the disks are nearly full.
+    /// A quota or the disks are nearly full. A queued change must not fail, so no more changes may be queued.
     Space,
-    /// The format of the state is about to rise.
+    /// The format of the state is about to rise, and the holder may not know the new rules.
     Upgrade,
-    /// A node stops, and the others may follow. No client waits, so a silent holder keeps its delegation. Since format
-    /// 11.
+    /// A node stops. If the other nodes stop too, the holder can no longer send its changes. No client waits for this
+    /// recall, so a silent holder keeps its delegation. Since format 11.
     Shutdown,
-    /// A file is due to expire. As with `Shutdown`, no client waits. Since format 16.
+    /// A borrowed file is due to expire. As with `Shutdown`, a silent holder keeps its delegation. Since format 16.
     Expiry,
 }
 
-/// A delegation, for operators.
+/// A delegation, as it is listed for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationEntry {
     pub session: SessionId,
@@ -62,6 +66,6 @@ pub struct DelegationEntry {
     pub inodes: u32,
     /// The path of the oldest borrowed inode.
     pub path: Bytes,
-    /// The path for which another client waits.
+    /// The path of the borrowed inode for which another client waits, if any.
     pub awaited: Option<Bytes>,
 }

@@ -8,24 +8,30 @@ use IfLate::{Harmful, Harmless, UndoesLocks};
 /// The properties of a command that matter for sending it.
 pub struct Delivery {
     pub if_late: IfLate,
-    /// The effect of the command ends with its session, as a lock does. After the end of the session, the kept reply
-    /// must not be returned, because it would claim that the effect still holds.
+    /// The effect of the command ends with its session, as a lock does. If the session has ended, a retry of such a
+    /// command must fail. It must not get the stored reply of the first execution, which would claim that the effect
+    /// still holds.
     pub ends_with_session: bool,
-    /// The command is a conditional update, such as a compare-and-swap, that a mount makes when a program sets an
-    /// attribute. So the program tries again after a refusal, and the kernel does not know what the command has
-    /// changed.
+    /// The command is a compare-and-swap or a transaction, which a program on a mount requests by setting an extended
+    /// attribute. That has two consequences:
+    ///
+    /// * After a refusal, the program repeats its update. So the client must not report a refusal if an earlier attempt
+    ///   may have been executed.
+    /// * The kernel sees only a `setxattr`, and does not know which files have changed. So the mount must be told about
+    ///   the events of this command, as about those of other clients.
     pub is_swap: bool,
 }
 
-/// What a command does if it is executed after its caller has given up.
+/// What a command does if it is *late*: if it is executed after its caller has given up, as after a long delay in the
+/// network.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IfLate {
-    /// A late execution does no harm, so the command need not wait for a barrier.
+    /// A late execution does no harm, so the leader accepts the command however old it is.
     Harmless,
     /// A late execution would make a change that the caller no longer expects.
     Harmful,
-    /// As `Harmful`, and the command may also undo a later command of the same program: a late unlock would release a
-    /// lock that was acquired since.
+    /// As `Harmful`, and the command may also undo a later lock command of the same program. For example, a late unlock
+    /// would release a lock that the program has acquired since.
     UndoesLocks,
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct Description<'a> {
     pub format: u32,
     pub senders: Senders,
     /// The inodes and names that the command uses. They decide which cached answers the command outdates, and which
-    /// delegations it recalls.
+    /// delegations must be returned before the command can be executed.
     pub operands: Vec<Operand<'a>>,
     /// The command may touch more than its operands, depending on the state.
     pub touches_more: bool,
@@ -64,9 +64,10 @@ pub(crate) enum Operand<'a> {
     Inode(Ino),
     /// The command changes the name, its directory, and the inode at the name.
     Name(Ino, &'a Name),
-    /// The command changes the inode, and may remove all its names from their directories, now or later.
+    /// The command changes the inode, and may remove all its names, now or later, as an expiry does. So it also
+    /// concerns the directories of these names.
     WithDirectories(Ino),
-    /// The command changes the directory, and the rules for everything below the directory.
+    /// The command changes the directory in a way that affects everything below it, as a new quota does.
     Tree(Ino),
     /// The command reads the inode, or changes its locks.
     Read(Ino),
@@ -74,9 +75,9 @@ pub(crate) enum Operand<'a> {
     CheckedName(Ino, &'a Name),
     /// The command may delete this orphan.
     Released(Ino),
-    /// The command only produces an event for the inode.
+    /// The command does not change the inode, but only reports an event about it to watchers.
     Mentioned(Ino),
-    /// The command asks to borrow the inode.
+    /// The command asks to delegate the inode to the sender's session.
     Granted(Ino),
 }
 
@@ -89,7 +90,8 @@ pub(crate) enum Cost<'a> {
     Extents { ino: Ino, offset: u64, length: u64 },
     /// The work grows with the number of extents of the file at this name.
     ExtentsAt(Ino, &'a Name),
-    /// If a directory leaves a folder for temporary files, the work grows with the number of names below the directory.
+    /// A rename from the first location to the second. If it moves a directory out of a folder for temporary files, the
+    /// files below the directory lose their deadlines, so the work grows with their number.
     Move(&'a Location, &'a Location),
     /// The work grows with the number of locks on the inode.
     Locks(Ino),
@@ -99,14 +101,14 @@ pub(crate) enum Cost<'a> {
     Costly,
 }
 
-/// The event that is recorded when a command has succeeded. The functions that change names and contents record further
-/// events themselves.
+/// The event that watchers such as `keelfs watch` get whenever a command of this kind succeeds. Events that depend on
+/// what the command finds, such as `Create` and `Remove`, are not listed here: the code that executes it records them.
 #[derive(Clone, Copy)]
 pub(crate) enum ImpliedEvent {
     NoEvent,
     /// An `Attributes` event of this inode.
     AttributesOf(Ino),
-    /// A `Close` event for the file in the reply.
+    /// A `Close` event, which says that the content is complete, for the file whose attributes are in the reply.
     Close,
 }
 
@@ -117,6 +119,7 @@ enum Operands<List> {
     AtLeast(List),
 }
 
+/// Whether a command has a body.
 enum Payload {
     NoBody,
     /// The length of the body, in bytes.
@@ -127,11 +130,12 @@ enum Payload {
 enum Increase {
     NoGrowth,
     Grows,
-    /// The command grows unless its body is empty.
+    /// The command takes more space unless its body is empty.
     GrowsByBody,
 }
 
-/// One row of the table: the description of a command that exists since this format.
+/// Build one row of the table. `since(7, …)` describes a command that exists since format 7, and `since(FORMAT_MIN, …)`
+/// one that exists in every format. The rows use the variants of the enums above without the names of their types.
 fn since<'a>(
     format: u32,
     senders: Senders,
@@ -142,7 +146,9 @@ fn since<'a>(
     event: ImpliedEvent,
 ) -> Description<'a> {
     let touches_more = matches!(operands, AtLeast(_));
-    let (Only(operands) | AtLeast(operands)) = operands;
+    let operands = match operands {
+        Only(list) | AtLeast(list) => Vec::from_iter(list),
+    };
     let body_length = match payload {
         NoBody => 0,
         Body(length) => u64::from(length),
@@ -152,7 +158,7 @@ fn since<'a>(
         Grows => true,
         GrowsByBody => body_length > 0,
     };
-    Description { format, senders, operands: Vec::from_iter(operands), touches_more, body_length, grows, cost, event }
+    Description { format, senders, operands, touches_more, body_length, grows, cost, event }
 }
 
 impl Command {
@@ -179,11 +185,12 @@ impl Command {
                 let operands = Only([Name(*parent, name), Inode(*ino)]);
                 since(FORMAT_MIN, Writers, operands, NoBody, Grows, Cheap, NoEvent)
             }
-            // A file that loses its last name becomes an orphan, and keeps its extents for now.
+            // Removing even a large file is cheap: it becomes an orphan, and its extents are deleted only later.
             Command::Unlink { parent, name, .. } | Command::RemoveDirectory { parent, name, .. } => {
                 since(FORMAT_MIN, Writers, Only([Name(*parent, name)]), NoBody, NoGrowth, Cheap, NoEvent)
             }
             Command::Rename { from, to, mode, .. } => {
+                // A whiteout creates an inode at the old name.
                 let growth = if *mode == RenameMode::Whiteout { Grows } else { NoGrowth };
                 let operands = Only([changed(from), changed(to)]);
                 since(FORMAT_MIN, Writers, operands, NoBody, growth, Cost::Move(from, to), NoEvent)
@@ -213,6 +220,7 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
             }
             Command::SetAttributes { ino, changes } => {
+                // A truncation removes the extents from the new size on.
                 let cost = match changes.size {
                     Some(size) => Cost::Extents { ino: *ino, offset: size, length: u64::MAX },
                     None => Cheap,
@@ -220,8 +228,9 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, cost, NoEvent)
             }
             Command::SetXattr { ino, name, .. } => {
-                // Nightly backups record themselves in attributes of the root. If full disks refused that record, each
-                // nightly backup would begin a new chain. The limit of one inode's attributes bounds their space.
+                // Each nightly backup is recorded in an attribute of the root. Without that record, the next backup
+                // could not be incremental. So the record does not count as growth, and full disks do not refuse it.
+                // That is safe, because the total size of one inode's attributes is limited.
                 let is_record = *ino == Ino::ROOT && name.starts_with(NIGHTLY_RECORD_PREFIX.as_bytes());
                 let growth = if is_record { NoGrowth } else { Grows };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, AttributesOf(*ino))
@@ -236,7 +245,7 @@ impl Command {
             Command::SetExpiry { ino, expiry } => {
                 since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
-            // The command may end a folder for temporary files, and then visits everything below the directory.
+            // If the directory was a folder for temporary files, the command must visit everything below it.
             Command::SetDefaultTtl { ino, .. } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, AttributesOf(*ino))
             }
@@ -295,8 +304,8 @@ impl Command {
                 };
                 since(format, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
             }
-            // A rewrite has no operand, so it recalls no delegation and outdates no answer. It does not count as
-            // growth, because it may be what frees a full disk.
+            // A rewrite only defragments a file, so it has no operand: it ends no delegation and outdates no answer. It
+            // does not count as growth although it has a body, because it lets the nodes free larger old bodies.
             Command::Rewrite(rewrite) => {
                 since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
             }
@@ -326,7 +335,7 @@ impl Command {
         self.describe().format
     }
 
-    /// Whether some supported builds cannot decode this command.
+    /// Whether the command is so new that a node of an earlier, still supported release may be unable to decode it.
     pub fn is_newer_than_some_builds(&self) -> bool {
         self.format() > FORMAT_MIN
     }
@@ -349,6 +358,7 @@ impl Command {
 }
 
 impl ExpiryChange {
+    /// The oldest format in which a command may contain this change of a deadline.
     fn format(&self) -> u32 {
         match self {
             ExpiryChange::Keep | ExpiryChange::Clear | ExpiryChange::After { .. } | ExpiryChange::At { .. } => {
@@ -440,24 +450,26 @@ impl Transaction {
 }
 
 impl Queued {
-    /// A queued entry never counts as growing: programs have been told that its changes are made, so full disks must
-    /// not refuse it.
+    /// Describe an entry from the queue of a client with write-behind. Such an entry never counts as growth: programs
+    /// have already been told that its changes have succeeded, so full disks must not refuse it.
     fn describe(&self) -> Description<'_> {
         let mut operands = Vec::new();
         let mut body_length = 0_u64;
-        let mut cost = Costly;
-        match &self.step {
-            QueuedStep::Grant(grant) => operands.extend(grant.inodes.iter().copied().map(Granted)),
-            QueuedStep::Return => {}
+        let cost = match &self.step {
+            QueuedStep::Grant(grant) => {
+                operands.extend(grant.inodes.iter().copied().map(Granted));
+                Costly
+            }
+            QueuedStep::Return => Costly,
             QueuedStep::Changes(changes) => {
-                cost = Cheap;
                 for change in changes {
                     let description = change.command.describe();
                     operands.extend(description.operands);
                     body_length = body_length.saturating_add(description.body_length);
                 }
+                Cheap
             }
-        }
+        };
         Description {
             format: DELEGATIONS_FORMAT,
             senders: Writers,

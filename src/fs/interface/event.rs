@@ -7,7 +7,7 @@ use super::types::{FileKind, Ino, LogIndex};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What an event takes in memory or in a message, beside its paths.
+/// An estimate of the bytes that an event takes in memory or in a message, without its paths.
 const EVENT_BYTES: usize = size_of::<Event>().saturating_add(32);
 
 /// One change of one inode, at one of its paths.
@@ -31,14 +31,15 @@ pub struct Event {
 pub enum EventKind {
     Create,
     Write,
-    /// The writer has finished.
+    /// The content is complete: a program has closed the file after changing it, or the content was replaced as a
+    /// whole.
     Close,
     Attributes,
     Rename {
         from: Site,
     },
     Remove,
-    /// Anything at or below the path may have changed.
+    /// Anything at or below the path may have changed, so the watcher must read that part of the tree again.
     Rescan,
 }
 
@@ -51,7 +52,8 @@ pub struct Site {
     pub path: Bytes,
 }
 
-/// The rest of a path that is at or below `top`. Both have the form of [`Site::path`].
+/// The part of `path` that follows `top`: for `/a/x` and the top `/a`, that is `/x`. `None` if `path` is not at or
+/// below `top`. All these paths have the form of [`Site::path`].
 pub fn path_below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(top).filter(|rest| matches!(rest.first(), None | Some(b'/')))
 }
@@ -59,7 +61,7 @@ pub fn path_below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
 impl Site {
     pub const ROOT: Site = Site { directory: Ino::ROOT, path: Bytes::new() };
 
-    /// This site with a path that begins at `top`. `None` if the site is not at or below `top`.
+    /// This site with its path relative to `top`. `None` if the site is not at or below `top`.
     fn below(&self, top: &[u8]) -> Option<Site> {
         path_below(&self.path, top).map(|rest| Site { directory: self.directory, path: self.path.slice_ref(rest) })
     }
@@ -93,24 +95,26 @@ impl Event {
         self.sites().fold(EVENT_BYTES, |sum, site| sum.saturating_add(site.path.len()))
     }
 
-    /// Whether this event also changes what is below its paths.
+    /// Whether this event also concerns everything below its paths: it is a rename or a rescan of a directory.
     pub fn moves_subtree(&self) -> bool {
         self.file == FileKind::Directory && matches!(self.kind, EventKind::Rename { .. } | EventKind::Rescan)
     }
 
-    /// Append to `shown` the events by which a watcher of the path `top` learns of this event. Their paths begin at
-    /// `top`, and reveal nothing about the rest of the tree.
+    /// Append to `shown` the events by which a watcher of the directory `top` learns of this event. Their paths are
+    /// relative to `top`, and reveal nothing about the rest of the tree.
     pub fn show_below(&self, top: &[u8], shown: &mut Vec<Event>) {
         let with = |kind, site| Event { kind, site, ..*self };
+        // Each site is `None` if it is outside the watched directory. Only a rename has an old site.
         let old_site = self.renamed_from().and_then(|from| from.below(top));
         let site = self.site.below(top);
 
         match (old_site, site) {
             // A rename within the watched directory.
             (Some(from), Some(site)) => shown.push(with(EventKind::Rename { from }, site)),
-            // A rename out of the watched directory.
+            // A rename out of the watched directory. An inode that the rename has replaced was outside, and is not
+            // shown.
             (Some(from), None) => shown.push(Event { deleted: None, ..with(EventKind::Remove, from) }),
-            // A rename into the watched directory.
+            // A rename into the watched directory. If a directory arrives, the watcher does not know what is in it.
             (None, Some(site)) if self.renamed_from().is_some() => {
                 shown.push(with(EventKind::Create, site.clone()));
                 if self.moves_subtree() {
@@ -119,9 +123,10 @@ impl Event {
             }
             // Any other event within the watched directory.
             (None, Some(site)) => shown.push(with(self.kind.clone(), site)),
-            // An event elsewhere matters only if it affects a whole subtree that contains the watched directory.
+            // An event elsewhere matters only if it renames or rescans a directory above the watched one.
             (None, None) => {
-                if self.moves_subtree() && self.sites().any(|site| path_below(top, &site.path).is_some()) {
+                let is_above_top = |site: &Site| path_below(top, &site.path).is_some();
+                if self.moves_subtree() && self.sites().any(is_above_top) {
                     shown.push(Event::rescan(self.index));
                 }
             }

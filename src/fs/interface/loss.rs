@@ -1,7 +1,8 @@
 //! Records of write-behind changes that may be lost.
 //!
-//! For example, a machine loses power while its mount has queued changes. The session ends without returning its
-//! delegation, and the cluster records a [`Loss`], so that operators learn which files may lack changes.
+//! A mount with write-behind, the *holder* of a delegation, borrows inodes, and queues its changes of them in memory.
+//! If its machine loses power, for example, the session ends without returning the delegation. The cluster then records
+//! a [`Loss`], so that operators learn which files may lack changes.
 
 use super::reply::Refusal;
 use super::types::{Ino, SessionId, Timestamp};
@@ -16,11 +17,13 @@ pub struct Loss {
     pub label: String,
     pub time: Timestamp,
     pub cause: LossCause,
-    /// The first few of the topmost borrowed files and directories: those whose own directory is not borrowed.
+    /// The paths of the first few borrowed files and directories. An inode is left out if its directory is borrowed
+    /// too.
     pub paths: Vec<Bytes>,
     /// How many further such paths there are.
     pub more_paths: u32,
-    /// At most so many changes are lost. `None`: the holder has not reported a number, and may have had no changes.
+    /// At most so many changes are lost, as the holder has reported afterwards. `None`: the holder has not reported a
+    /// number, so it is unknown whether any changes are lost.
     pub changes: Option<u32>,
 }
 
@@ -29,11 +32,13 @@ pub enum LossCause {
     /// The holder is silent, but its session lives: nothing is lost if the holder returns in time.
     Silent,
     SessionEnded,
-    /// The cluster has refused a queued change, which is a defect of the holder.
+    /// The cluster has refused a queued change. A holder may queue only changes that will succeed, so this shows a
+    /// defect in the holder.
     Refused(Defect),
 }
 
-/// Why a queued change was refused.
+/// Why a queued change was refused. In the messages, "it" is the change, and "its entry" is the log entry that contains
+/// the change, usually with others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Defect {
     #[error("its entry has too many changes")]
@@ -44,8 +49,11 @@ pub enum Defect {
     NotHeld(Ino),
     #[error("its time is invalid, ahead of the leader's clock, or before the last change")]
     Time,
+    /// The holder numbers its new inodes itself, and must use the numbers that the cluster has reserved for it in
+    /// order.
     #[error("it does not use the next number for a new inode")]
     Number,
+    /// A file's version is the index of an entry, and no two files may have the same version.
     #[error("its entry changes the contents of two files")]
     SecondFile,
     #[error("it has failed: {0}")]

@@ -1,5 +1,5 @@
 //! The interface of the state machine, as plain data: basic types, commands, replies, queries, events, and the
-//! syntax of virtual attributes.
+//! syntax of the extended attributes `user.keelfs.*`.
 //!
 //! Clients, nodes and the log all use these types. For example, a mount sends a `Request` with a `Command`, the log
 //! stores the request, and the state machine returns an `Outcome`. Nothing here reads or changes a state.

@@ -1,5 +1,8 @@
-//! The commands by which the cluster keeps records about its own nodes. `commands/members.rs` explains why the records
-//! are needed.
+//! The commands by which the cluster keeps records about its own nodes.
+//!
+//! A node whose data directory was emptied, or replaced by an old copy, has forgotten votes and acknowledged entries,
+//! and must never take part again. To recognize such a node, the cluster records each start of a node ([`NodeStart`]),
+//! and how far the node's log is durable ([`NodeHolds`]). `commands/members.rs` has the rules.
 
 use super::types::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -12,7 +15,7 @@ pub enum NodeCommand {
     Allocate,
     /// Proposed by a node: it has started.
     Start { node: u64, start: NodeStart },
-    /// Proposed by a leader: how far the logs of nodes are durable, as reported by these nodes.
+    /// Proposed by a leader: record how far each node holds the log durably, as the nodes have reported it.
     Holds(Vec<NodeHolds>),
     /// Proposed by a leader once all members support this format: its rules apply from the next entry on.
     Raise { format: u32 },
@@ -22,13 +25,14 @@ pub enum NodeCommand {
     Cover(Coverage),
 }
 
-/// Which bodies the data nodes have, and which ones witnesses may therefore free.
+/// Which bodies witnesses may free. A witness may free a body only when enough data nodes are sure to keep it, and a
+/// data node is sure to keep those bodies in use that its newest Raft snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// The membership entry for which the horizon was computed. The command is refused if the membership has changed
-    /// since.
+    /// The index of the entry with the membership for which the leader has computed `horizon`. The command is refused
+    /// if the membership has changed since.
     pub membership: LogIndex,
-    /// The index of the newest Raft snapshot, by data node.
+    /// For the id of each data node, the index of that node's newest Raft snapshot.
     pub snapshots: BTreeMap<u64, LogIndex>,
     /// Witnesses may free all bodies up to this index.
     pub horizon: LogIndex,
@@ -37,20 +41,21 @@ pub struct Coverage {
 /// One start of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStart {
-    /// Random; chosen when the data directory was created.
+    /// A random number that identifies the data directory. It was chosen when the directory was created.
     pub instance: u128,
     /// Number of starts of the data directory, including this one.
     pub incarnation: u64,
-    /// Random; chosen at this start.
+    /// A random number that identifies this start.
     pub run: u64,
     /// The last entry of the node's log at this start.
     pub log_end: LogIndex,
 }
 
-/// A node's report that its log is durable up to and including `upto`. `run` is the [`NodeStart::run`] that reports it.
+/// A node's report that it holds the log durably up to and including the index `upto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHolds {
     pub node: u64,
+    /// The [`NodeStart::run`] of the process that has made the report.
     pub run: u64,
     pub upto: LogIndex,
 }

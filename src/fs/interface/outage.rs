@@ -6,13 +6,15 @@
 use super::types::{SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The first format in which every mount gets [courtesy](crate::COURTESY_NS), and reports its programs.
+/// The first format in which mounts report the programs that an outage has hit. From this format on, the session of any
+/// silent mount also lives on while nobody needs what it holds ([courtesy](crate::COURTESY_NS)).
 pub const OUTAGES_FORMAT: u32 = 13;
 
 /// What has happened to a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Harm {
     LostLock,
+    /// Changes that a mount with write-behind had queued for the program have not reached the cluster.
     LostChanges,
     /// The program uses a mount whose process has ended.
     DeadMount,
@@ -37,7 +39,7 @@ pub struct HitProgram {
     pub harm: Harm,
 }
 
-/// A program that a mount refuses now, or that the mount has killed so that the program starts anew.
+/// The cluster's record of a program that an outage has hit, and of what the mount has done about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     pub session: SessionId,
@@ -45,16 +47,19 @@ pub struct Incident {
     pub label: String,
     pub time: Timestamp,
     pub program: HitProgram,
-    /// `true` if the mount has killed the program for a restart, `false` if the problem persists.
+    /// `true` if the mount has killed the program, so that it is restarted. `false` if the program still has the
+    /// problem: it is fenced, or [stranded](Incident::is_stranded).
     pub is_restarted: bool,
 }
 
 impl Incident {
-    /// Whether the program is a container or service that does not work, and waits for a restart.
+    /// Whether the program is *stranded*: a container or service that does not work until somebody restarts it.
     ///
-    /// Such a report has no variant of its own, so that nodes of earlier releases can store it. It is marked by a
-    /// combination that has no other use: `DeadMount` without a restart. (No mount fences a program for a dead mount.)
-    /// In such a report, the name of the program continues with what is wrong, a semicolon, and what to do.
+    /// [`Harm`] has no variant for that, because nodes of earlier releases could not decode a new one. So a mount
+    /// reports a stranded program as `DeadMount` without a restart. That combination would otherwise mean a program
+    /// that is fenced because of a dead mount, which never happens.
+    ///
+    /// The details are in `program.name`: the name of the program and what is wrong, then a semicolon, and then advice.
     pub fn is_stranded(&self) -> bool {
         !self.is_restarted && self.program.harm == Harm::DeadMount
     }

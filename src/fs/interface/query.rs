@@ -10,12 +10,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Programs see holes as whole blocks of this size, in bytes, as on ext4. qemu and tar copy smaller holes wrongly.
+/// Programs see the holes of a file only in whole blocks of this size, in bytes, as on ext4. If smaller holes were
+/// reported, qemu and tar would copy the file wrongly.
 pub const HOLE_BLOCK_BYTES: u64 = 4096;
 
 /// A read of the state. `State::answer` reads a single state, so every answer is consistent in itself.
 ///
-/// A query is encoded by its position, and so is an [`Answer`]. Add new ones at the end.
+/// In the comment of each query, the arrow points to the variant of [`Answer`] that it returns. Queries and answers are
+/// encoded by their position, so add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
 pub enum Query {
@@ -29,57 +31,61 @@ pub enum Query {
     Parent { ino: Ino },
     /// → [`Answer::Bytes`]
     ReadLink { ino: Ino },
-    /// At most `limit` entries whose cookie is above `after`, in cookie order. An entry keeps its cookie as long as it
-    /// exists; entries that are added during a listing get higher ones. → [`Answer::Directory`]
+    /// One page of a listing. Each entry of a directory has a *cookie*, a number that it keeps as long as it exists; a
+    /// new entry gets a higher one. The page has at most `limit` entries, those with the lowest cookies above `after`.
+    /// → [`Answer::Directory`]
     ReadDirectory { ino: Ino, after: u64, limit: u32 },
-    /// An attribute, stored or virtual (`user.keelfs.*`), as `getfattr` shows it. → [`Answer::Bytes`]
+    /// An extended attribute, stored or computed (`user.keelfs.*`), as `getfattr` shows it. → [`Answer::Bytes`]
     Xattr { ino: Ino, name: Bytes },
     /// Names of the stored attributes, each followed by NUL as in `listxattr(2)`. → [`Answer::Bytes`]
     ListXattrs { ino: Ino },
-    /// → [`Answer::Content`]
+    /// Where in the log the bytes of this range are stored. → [`Answer::Content`]
     Content { ino: Ino, offset: u64, length: u64 },
     /// The next offset with data, or the next offset without data if `hole` is set. → [`Answer::Offset`]
     Seek { ino: Ino, offset: u64, hole: bool },
     /// `F_GETLK`: the first held lock that conflicts. → [`Answer::Lock`]
     TestLock { ino: Ino, session: SessionId, owner: LockOwner, range: LockRange, mode: LockMode },
-    /// Whether a lock is held or waited for. → [`Answer::LockStanding`]
+    /// Whether this owner holds a lock on the range, or waits for one. → [`Answer::LockStanding`]
     LockStanding { ino: Ino, session: SessionId, owner: LockOwner, range: LockRange },
     /// Totals for `statfs(2)`. → [`Answer::Usage`]
     Usage,
 
-    // --- not known to nodes of the first releases
+    // --- added after the first releases, whose nodes cannot decode the following queries
     /// At most `limit` sessions above `after`, in order. → [`Answer::Sessions`]
     Sessions { after: SessionId, limit: u32 },
-    /// The locks on `under` and on everything below it, held and waited for, on inodes above `after`. The answer ends
-    /// with the inode that reaches `limit` locks, and contains all locks of that inode. → [`Answer::Locks`]
+    /// One page of the held and the requested locks at or below the directory `under`. The page begins after the inode
+    /// `after`. It ends with the inode at which `limit` locks are reached, and has all locks of that inode even beyond
+    /// the limit. → [`Answer::Locks`]
     Locks { under: Ino, after: Ino, limit: u32 },
     /// The totals for `statfs(2)`, and what quotas leave at this inode. → [`Answer::Space`]
     Space { ino: Ino },
-    /// At most `limit` quotas of `below` and the directories below it: those of inodes above `after`, in order.
-    /// → [`Answer::Quotas`]
+    /// One page of the quotas at or below the directory `below`, in the order of their inodes. The page begins after
+    /// the inode `after`, and has at most `limit` quotas. → [`Answer::Quotas`]
     Quotas { below: Ino, after: Ino, limit: u32 },
-    /// → [`Answer::Details`]
+    /// What a backup needs to know about an inode, besides its attributes and its content. → [`Answer::Details`]
     Details { ino: Ino },
-    /// One path of an inode, in the form of [`Site::path`](crate::Site::path). → [`Answer::Bytes`]
+    /// One path of an inode, with a slash before each name; empty for the root. → [`Answer::Bytes`]
     Path { ino: Ino },
     /// → [`Answer::Delegations`]
     Delegations,
-    /// The snapshots in which the directory `ino` is at or below `within`, oldest first. → [`Answer::Snapshots`]
+    /// The snapshots that contain the directory `ino`, oldest first. A snapshot counts only if in it, `ino` is at or
+    /// below the directory `within`. → [`Answer::Snapshots`]
     Snapshots { ino: Ino, within: Ino },
     /// → [`Answer::SnapshotSizes`]
     SnapshotSizes,
     /// → [`Answer::SnapshotSettings`]
     SnapshotSettings,
-    /// What differs below two directories, of which at least one is in a snapshot. `from` is where the list continues,
-    /// as in [`Differences::next`]. → [`Answer::Differences`]
+    /// One page of the differences below two directories, of which at least one is in a snapshot. To get the next page,
+    /// pass [`Differences::next`] of the previous answer as `from`. → [`Answer::Differences`]
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
-    /// → [`Answer::Losses`]
+    /// The cases in which a mount with write-behind may have lost changes. → [`Answer::Losses`]
     Losses,
     /// `SEEK_HOLE`: the next offset in a [block](HOLE_BLOCK_BYTES) without any data. → [`Answer::Offset`]
     EmptyBlock { ino: Ino, offset: u64 },
-    /// The path of an empty directory `.snapshots`, which hides snapshots and has no use. → [`Answer::Bytes`]
+    /// Mounts show snapshots under the name `.snapshots`, unless a real directory has that name. This returns the path
+    /// of such a real directory that is empty, so that the user can be advised to remove it. → [`Answer::Bytes`]
     HiddenSnapshots,
-    /// → [`Answer::Incidents`]
+    /// The programs that mounts have fenced or restarted after an outage. → [`Answer::Incidents`]
     Incidents,
 }
 
@@ -118,6 +124,7 @@ impl Query {
         }
     }
 
+    /// As [`Query::inode_mut`], for reading.
     pub fn inode(&self) -> Option<Ino> {
         self.clone().inode_mut().copied()
     }
@@ -153,7 +160,8 @@ pub enum Answer {
     Sessions(Vec<SessionEntry>),
     Locks {
         files: Vec<LockedFile>,
-        /// The inode after which the list may continue, even if `files` is empty. `None`: the list is complete.
+        /// The value of `after` for the next page. There can be a next page even if `files` is empty. `None`: the list
+        /// is complete.
         next: Option<Ino>,
     },
     Space(Space),
@@ -161,6 +169,7 @@ pub enum Answer {
     Details(Details),
     Delegations(Vec<DelegationEntry>),
     Snapshots(Vec<SnapshotEntry>),
+    /// The key is the index of the entry that has taken the snapshot.
     SnapshotSizes(BTreeMap<LogIndex, SnapshotSize>),
     SnapshotSettings(SnapshotSettings),
     Differences(Differences),
@@ -170,7 +179,8 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Change the attributes of an inode, or of the entries of a directory.
+    /// Apply `change` to the attributes in this answer: those of the one inode, or of each entry of a listing. Callers
+    /// use this to translate inode numbers, for example from those within a snapshot's tree to those that clients see.
     pub fn map_attributes(mut self, change: impl Fn(Attributes) -> Attributes) -> Answer {
         match &mut self {
             Answer::Attributes(found) => *found = change(*found),
@@ -179,7 +189,8 @@ impl Answer {
                     entry.attributes = change(entry.attributes);
                 }
             }
-            // These attributes stay: each of them already has the inode number that is valid in its own snapshot.
+            // This list also has attributes. They are not translated, because each item is from another snapshot, and
+            // already has the inode number that clients see.
             Answer::Snapshots(_) => {}
             Answer::Bytes(_)
             | Answer::Content(_)
@@ -209,8 +220,8 @@ pub struct Details {
     /// All extended attributes with their values, in the form in which they can be set on the copy: the stored
     /// attributes, the expiry, the default expiry and the quota.
     pub xattrs: Vec<(Bytes, Bytes)>,
-    /// For a directory, the last entry that has moved it. Everything below the directory counts as changed by that
-    /// entry.
+    /// For a directory, the index of the last entry that has moved it. A move changes the paths of everything below the
+    /// directory, so an incremental backup counts all of that as changed by this entry.
     pub moved: LogIndex,
 }
 
@@ -222,10 +233,11 @@ pub struct DirectoryEntry {
     pub attributes: Attributes,
 }
 
-/// Where the bytes of a range of a file are stored. The pieces are in order and cover the range up to the end of the
-/// file.
+/// Where the bytes of a range of a file are stored. The pieces are in order, and cover the range without gaps. If the
+/// range goes beyond the end of the file, they stop there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
+    /// The version and the size of the whole file.
     pub version: LogIndex,
     pub size: u64,
     pub pieces: Vec<Piece>,
@@ -282,11 +294,11 @@ pub struct SessionEntry {
     pub label: String,
     /// Cluster time since its last request, in nanoseconds.
     pub idle_ns: u64,
-    /// Files on which it holds a lock or waits for one.
+    /// The number of files on which the client holds a lock or waits for one.
     pub locked: u32,
-    /// Files that are removed when the session ends.
+    /// The number of files that are removed when the session ends.
     pub ephemeral: u32,
-    /// Files without a name that the client may still have open.
+    /// The number of files without a name that the client may still have open.
     pub nameless: u32,
 }
 

@@ -1,11 +1,15 @@
 //! The properties of a query that are known without answering it.
 //!
-//! Before a node answers a query, it must know whether the work may take long, how much memory to reserve, and which
-//! delegations to recall. [`Query::describe`] is one table with these properties. No property has a default, so a new
-//! query compiles only when all its properties are decided.
+//! Before a node answers a query, it must know three things: whether the work may take long, how much memory to reserve
+//! for the answer, and which inodes the query reads. If one of these inodes is delegated to a mount with write-behind,
+//! the node first *recalls* the delegation, so that the mount sends its queued changes.
 //!
-//! Two optimizations have their own lists of the queries that they serve, and leave all other queries to the cluster:
-//! the cache of a mount (`State::dependencies`), and write-behind (`Shadow::answer`).
+//! [`Query::describe`] is one table with these properties. No property has a default, so a new query compiles only when
+//! all its properties are decided.
+//!
+//! The table does not say which queries a mount can answer by itself. `State::dependencies` lists the queries that a
+//! mount may cache, and `Shadow::answer` those that it answers for its delegated inodes. A new query need not be added
+//! there, because a mount sends all other queries to a node.
 
 use super::query::Query;
 use super::types::{Ino, Name};
@@ -28,7 +32,7 @@ const SESSION_BYTES: usize = SESSION_LABEL_BYTES_MAX + ITEM_BYTES;
 /// One quota: a path of full length, and numbers.
 const QUOTA_BYTES: usize = PATH_BYTES_MAX + 64;
 
-// The largest whole answers.
+// The largest answers to `Locks`, to the queries that list snapshots or schedules, and to `Differences`.
 const LOCKS_BYTES: usize = LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * ITEM_BYTES;
 const SNAPSHOTS_BYTES: usize = SNAPSHOTS_MAX * 2 * ENTRY_BYTES;
 const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * ITEM_BYTES;
@@ -48,36 +52,39 @@ enum Origin {
     LaterRelease,
 }
 
-/// See [`Query::may_take_long`].
+/// Whether answering a query may take more than a few milliseconds.
 enum QueryCost {
     Cheap,
     Costly,
 }
 
-/// See [`Query::answer_bytes_max`].
+/// The memory that a node reserves for an answer.
 enum AnswerSize {
+    /// The answer is too small to need a reservation.
     Small,
+    /// At most so many bytes.
     AtMost(usize),
 }
 
 /// The inodes whose queued changes the answer must contain. If a client has borrowed one of them, the node first
 /// recalls the delegation.
 pub(crate) enum Needs<'a> {
-    /// The query recalls nothing. That includes the lists of locks and quotas, which an operator needs most while the
-    /// holder of a delegation hangs.
+    /// The query recalls nothing, so its answer may lack queued changes. For example, the lists of locks and quotas do
+    /// not wait for a recall, because an operator needs them most when a mount with a delegation hangs.
     Nothing,
     Inode(Ino),
     /// The inode, and its parent directory.
     WithParent(Ino),
     /// The inode at this name, or the directory if the name is free.
     Name(Ino, &'a Name),
-    /// The inodes at which the walk of this path turns back or ends.
+    /// The inode at which the walk of this path ends, and each directory that the walk leaves by `..`. The directories
+    /// above these are not needed, because no queued change can move or remove them.
     Path(&'a [u8]),
     /// The directory, and the entries in the answer.
     Listing(Ino),
 }
 
-/// One row of the table: the description of a query that exists since this release.
+/// Build one row of the table. For example, `since(FirstRelease, …)` describes a query that all releases know.
 fn since(origin: Origin, cost: QueryCost, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
     QueryDescription { origin, cost, size, needs }
 }
@@ -95,7 +102,7 @@ impl Query {
             | Query::TestLock { ino, .. }
             | Query::LockStanding { ino, .. } => since(FirstRelease, Cheap, Small, Needs::Inode(*ino)),
             Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
-            // A snapshot may hide any number of entries.
+            // A listing in a snapshot counts as costly, however few entries the client asks for.
             Query::ReadDirectory { ino, limit, .. } => {
                 let cost = if ino.snapshot().is_some() { Costly } else { Cheap };
                 let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));
@@ -103,10 +110,11 @@ impl Query {
             }
             Query::Xattr { ino, .. } => since(FirstRelease, Cheap, AtMost(XATTR_VALUE_BYTES_MAX), Needs::Inode(*ino)),
             Query::ListXattrs { ino } => since(FirstRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
-            // This answer needs no reserved memory, because it is never sent: the node reads the data that it points
-            // to.
+            // This answer can be large, but it needs no reserved memory, because it is never sent to a client. It lists
+            // where the bytes of a file are, and the node uses it only to read those bytes.
             Query::Content { ino, .. } => since(FirstRelease, Costly, Small, Needs::Inode(*ino)),
             Query::Seek { ino, hole, .. } => {
+                // To find a hole, the search may have to pass many adjacent extents.
                 let cost = if *hole { Costly } else { Cheap };
                 since(FirstRelease, cost, Small, Needs::Inode(*ino))
             }
@@ -142,7 +150,7 @@ impl Query {
         matches!(self.describe().cost, Costly)
     }
 
-    /// Whether some supported builds cannot decode this query.
+    /// Whether the query is so new that a node of an earlier, still supported release may be unable to decode it.
     pub fn is_newer_than_some_builds(&self) -> bool {
         matches!(self.describe().origin, LaterRelease)
     }

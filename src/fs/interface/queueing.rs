@@ -1,9 +1,12 @@
 //! Which commands a client that writes behind may queue, and what it must know about them.
 //!
-//! The client reports success before the cluster has a queued command, so it may queue only commands whose result it
-//! can predict. For example, it can queue a `Write` to a borrowed file, but not a request that waits for a lock. The
-//! client and the cluster both decide by [`Command::queueing`]. No property has a default, so each new command needs a
-//! decision.
+//! A client with write-behind *borrows* inodes: it gets a delegation for them. It then queues its commands on these
+//! inodes, and reports success to the program before the cluster has executed them. So it may queue only commands whose
+//! result it can predict. For example, it can queue a `Write` to a borrowed file, but not a request that waits for a
+//! lock.
+//!
+//! The client and the cluster both decide by [`Command::queueing`]. No property has a default, so each new command
+//! needs a decision.
 
 use super::arguments::{NewNode, RenameMode};
 use super::command::Command;
@@ -11,23 +14,27 @@ use super::types::{Ino, Location};
 
 /// The properties of a command that may be queued.
 pub(crate) struct Queueing<'a> {
-    /// The command creates an inode, and so takes one of the inode numbers that were granted.
+    /// The command creates an inode, and so takes one of the inode numbers that the cluster has reserved for the
+    /// client.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// The command can need more of a quota than a delegation has reserved, so it is not queued below a quota.
+    /// A queued command must not fail, so a delegation reserves a part of each quota above its inodes. This command can
+    /// need more than that part, so it is not queued below a directory with a quota.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
 
-/// The file to which a command may give a new version. A version is the index of an entry, so all commands in one entry
-/// together may have only one such file.
+/// The file to which a command may give a new version.
+///
+/// The client sends several queued commands in one log entry. A version is the index of an entry, and no two files may
+/// have the same version. So the commands in one entry may give a new version to only one file.
 pub(crate) enum Versions<'a> {
     Nothing,
     /// The file that the command creates.
     NewFile,
     /// The file whose content the command changes.
     Content(Ino),
-    /// The file that is moved, if it replaces another one.
+    /// The file that a rename moves. It gets a new version only if it replaces another file.
     Replacement {
         from: &'a Location,
         to: &'a Location,
@@ -36,18 +43,20 @@ pub(crate) enum Versions<'a> {
 
 /// A situation in which a command cannot be queued, although its kind can.
 pub(crate) enum Exception<'a> {
-    /// The command would move a directory from this name. The client lacks the directories above, so it could not
-    /// refuse a cycle.
+    /// A rename is not queued if a directory is at this name. The client does not know all directories above the
+    /// target, so it could not tell whether the directory would be moved into itself.
     Directory(&'a Location),
-    /// The file would get more names than a borrowed file may have.
+    /// A link is not queued if this file would get more names than a borrowed file may have.
     ManyNames(Ino),
-    /// The client has a scoped certificate. Its node lets it read a file without a name only if the node has seen the
-    /// client use that file.
+    /// A file without a name is not created through the queue if the client has a scoped certificate. Such a file has
+    /// no path by which the node could check the scope. So the node permits access only if it has seen the client use
+    /// the file, and it would not see a queued creation.
     ScopedCertificate,
 }
 
 impl Command {
-    /// `None`: the command is always synchronous.
+    /// The properties that matter for queueing this command. `None`: the command is never queued, so the program waits
+    /// until the cluster has executed it.
     pub(crate) fn queueing(&self) -> Option<Queueing<'_>> {
         Some(match self {
             Command::Make { node, .. } => Queueing {

@@ -27,15 +27,16 @@ pub enum Reply {
     Waiting,
     /// A new node id.
     Node(u64),
-    /// The entry `index` has executed a transaction, or has taken a snapshot. `versions` has one item for each step of
-    /// a transaction: the final version at the name that the step has written or renamed to, or 0 if there is no such
-    /// file.
+    /// A transaction was executed, or a snapshot was taken.
     Committed {
+        /// The entry that has done so.
         index: LogIndex,
+        /// One item for each step of a transaction: the version of the file at the name that the step has written or
+        /// renamed to, after the whole transaction. The item is 0 if there is no such file, as for a removal.
         versions: Vec<LogIndex>,
     },
-    /// A transaction has failed, and has changed nothing. `position` is that of the check or step that has failed; the
-    /// checks are counted first.
+    /// A transaction has failed, and has changed nothing. `position` tells which check or step has failed: it counts
+    /// through all checks, and then through the steps.
     Aborted {
         position: u32,
         why: Refusal,
@@ -65,8 +66,8 @@ pub enum Refusal {
     TooManyLinks,
     #[error("the file would be too large")]
     FileTooLarge,
-    /// Never returned by apply, because disks differ between replicas. A leader returns it without proposing the
-    /// command.
+    /// The state machine itself never returns this, because the free space differs between replicas. The leader returns
+    /// it instead of proposing the command.
     #[error("no space left")]
     NoSpace,
     #[error("invalid argument")]
@@ -81,7 +82,7 @@ pub enum Refusal {
     XattrTooLarge,
     #[error("the attributes of this inode are full")]
     XattrsFull,
-    /// The precondition of a `cas`, `replace-if` or `Put` names another version.
+    /// A conditional command, such as a compare-and-swap, expected another version than the file's `current` one.
     #[error("the version is {}, not the expected one", current.0)]
     VersionMismatch { current: LogIndex },
     #[error("another owner holds a conflicting lock")]
@@ -97,7 +98,8 @@ pub enum Refusal {
     /// been.
     #[error("the session has ended")]
     SessionEnded,
-    /// The sequence number is below the session's `first_outstanding`. The command was not executed now.
+    /// This is a delayed copy of a request. A later request of the session has declared that the client no longer
+    /// awaits this one (`Request::first_outstanding`). The command was not executed now.
     #[error("the client has abandoned the request")]
     GivenUp,
     #[error("too many sessions")]
@@ -106,21 +108,22 @@ pub enum Refusal {
     TooManyOutstanding,
     #[error("not supported")]
     Unsupported,
-    /// Never returned by apply. A node returns it to a client whose certificate is scoped to reading.
+    /// The state machine itself never returns this. A node returns it to a client whose certificate allows only
+    /// reading.
     #[error("the certificate of this client may only read")]
     ReadOnly,
     /// A directory has a quota, and the command would exceed it. Since format 5.
     #[error("a quota would be exceeded")]
     QuotaExceeded,
-    /// The request needs a borrowed inode, and may be executed when it arrives again. No client gets this refusal: its
-    /// node waits for the end of the delegation. Since format 9.
+    /// The request needs an inode that is delegated to another client. No client gets this refusal: the client's node
+    /// waits for the end of the delegation, and then the same request can be executed. Since format 9.
     #[error("the inode is delegated to a client with write-behind")]
     Delegated(Blocked),
     /// No further snapshot can be taken. Since format 10.
     #[error("{0}")]
     NoSnapshot(Shortage),
-    /// As `SessionEnded`, but no copy of the request has had a lasting effect. Only a session that has requested
-    /// courtesy gets this. Since format 13.
+    /// As `SessionEnded`, but it is certain that no copy of the request has had a lasting effect. The cluster knows
+    /// that only for a registered mount, whose replies it keeps beyond the end of the session. Since format 13.
     #[error("the session has ended before the request")]
     SessionEndedBefore,
 }
@@ -130,6 +133,7 @@ pub enum Refusal {
 impl Refusal {
     /// An exchange or a merge of directories would take too long for one entry.
     pub const TOO_MUCH_WORK: Refusal = Refusal::TooManyLinks;
-    /// This or an earlier entry of a write-behind queue had a [`Defect`](crate::Defect), so the queue cannot continue.
+    /// The cluster has refused a change from the queue of a client with write-behind, in this request or an earlier one
+    /// (see [`Defect`](crate::Defect)). The rest of that queue cannot be executed.
     pub const BROKEN_QUEUE: Refusal = Refusal::Invalid;
 }

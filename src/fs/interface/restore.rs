@@ -7,12 +7,15 @@
 //! 3. One last step makes the tree visible. `Exchange` or `Merge` moves the restored entries into `/app`, and the old
 //!    entries into the hidden directory, which the client then deletes.
 //!
-//! If `/app` does not exist, the hidden directory is created in `/` instead, and the last step is a `Rename` to `app`.
-//! A single file from a snapshot is restored likewise: as a hidden file, and then a `Rename` or a `Replace`.
+//! There are two further cases:
 //!
-//! Each kind of last step identifies the hidden directory or file by three fields:
+//! * If `/app` does not exist, the client creates the hidden directory in `/`. The last step is a `Rename` to `app`.
+//! * To restore a single file from a snapshot, the client creates a hidden file instead of a hidden directory. The last
+//!   step is a `Rename` or a `Replace`.
 //!
-//! * `directory` is the directory that contains it: `/app` for the exchange above, and `/` for the rename.
+//! All four kinds of last step identify the hidden directory or file by the same three fields:
+//!
+//! * `directory` is its parent: `/app` in the first example, and `/` if `/app` does not exist.
 //! * `name` is its hidden name in `directory`.
 //! * `inner` is its inode. The step is refused as `Raced` if `name` refers to another inode by then.
 
@@ -20,7 +23,8 @@ use super::arguments::{AttributeChanges, NewNode, Quota};
 use super::types::{Ino, Name};
 use serde::{Deserialize, Serialize};
 
-/// A step of a restore. Quotas can refuse only the last step; `commands/restore.rs` explains why.
+/// A step of a restore. Quotas can refuse only the last step, because until then, the restored tree needs its space in
+/// addition to the tree that it will replace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
     /// Create an inode with the attributes in `changes`. A file gets the body, of `length` bytes, as its content.
@@ -31,8 +35,8 @@ pub enum RestoreStep {
     Link { ino: Ino, parent: Ino, name: Name },
     /// Rename `inner` from `name` to `to`, within `directory`. The name `to` must be free.
     Rename { directory: Ino, name: Name, inner: Ino, to: Name },
-    /// Exchange all entries and attributes of `directory` and `inner`, as
-    /// [`Command::ExchangeEntries`](crate::Command::ExchangeEntries) does.
+    /// Exchange the entries and the attributes of `directory` with those of `inner`. Only the entry for `inner` itself
+    /// stays where it is.
     Exchange {
         directory: Ino,
         name: Name,
@@ -42,20 +46,21 @@ pub enum RestoreStep {
     },
 
     // --- since format 10
-    /// Copy the file `from` to the file `to`, from `offset` in both to the end, as
-    /// [`Command::CopyRange`](crate::Command::CopyRange) does. The target keeps its modification time.
+    /// Copy the bytes from `offset` to the end of the file `from` into the file `to`, at the same offset. The files
+    /// then share these extents. `to` keeps its modification time.
     Copy { from: Ino, to: Ino, offset: u64 },
     /// As `Rename`, but a file with the name `to` is replaced.
     Replace { directory: Ino, name: Name, inner: Ino, to: Name },
 
     // --- since format 11
-    /// As `Exchange`, but only the entries that differ change places, at any depth (see `commands/merge.rs`).
+    /// As `Exchange`, but the two trees are compared at all depths, and only the entries that differ are exchanged. So
+    /// unchanged files keep their inodes (see `commands/merge.rs`).
     Merge {
         directory: Ino,
         name: Name,
         inner: Ino,
         quota: Option<Quota>,
-        /// Add only the entries that the live tree lacks, and change nothing that exists.
+        /// Add only the entries that `directory` and its subdirectories lack, and change nothing that exists.
         only_adds: bool,
     },
 }

@@ -16,7 +16,8 @@ pub struct Rewrite {
     pub extents: Vec<CopiedExtent>,
 }
 
-/// An extent as the leader has read it.
+/// An extent whose data the leader has copied into the new body. A client may overwrite the range before the rewrite is
+/// applied. So the command says where the data was, and only the bytes that are still there are moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedExtent {
     /// The offset of the extent in the file.

@@ -1,8 +1,9 @@
 //! Snapshots of the tree, as plain data.
 //!
-//! Decision: an inode in a snapshot has a number of its own, which contains the number of the snapshot. So all queries,
-//! reads, caches and copies work in snapshots unchanged. Cost: a cluster that has created 2⁴² inodes takes no more
-//! snapshots. Such a number has these bits:
+//! An inode in a snapshot has an inode number of its own, which is made from the number of the snapshot and the inode's
+//! number in the *live tree*, the current one. So queries, reads, caches and copies need no parameter for the snapshot.
+//! The cost is that a cluster takes no more snapshots once it has created 2⁴² inodes. Such an inode number has these
+//! bits:
 //!
 //! ```text
 //! bit 60   bits 42 to 59                bits 0 to 41
@@ -18,24 +19,26 @@ pub const SNAPSHOTS_FORMAT: u32 = 10;
 /// Mounts show the snapshots of a directory under this name.
 pub const SNAPSHOTS_NAME: &[u8] = b".snapshots";
 
+/// The bit that marks the number of an inode in a snapshot.
 const IN_SNAPSHOT: u64 = 1 << 60;
 const INODE_BITS: u32 = 42;
 pub(crate) const INODE_MASK: u64 = (1 << INODE_BITS) - 1;
-/// The numbers of snapshots begin again at 0 after this one.
+/// The 18 bits of a snapshot's number. This is also the highest such number; after it, the numbers begin again at 0.
 pub(crate) const NUMBER_MASK: u32 = (1 << 18) - 1;
 
 impl Ino {
-    /// A number that no inode has. It stands for the snapshots in caches: all answers about snapshots depend on this
-    /// number, and all snapshot commands touch it.
+    /// A number that no inode has. For caches, it stands for the set of all snapshots: a cached answer about snapshots
+    /// depends on this number, and every snapshot command touches the number, and so invalidates these answers.
     pub(crate) const SNAPSHOTS: Ino = Ino(0);
 
-    /// The number that this live inode has in the snapshot with this number.
+    /// The inode number that this inode of the live tree has in the snapshot `number`.
     pub(crate) fn in_snapshot(self, number: u32) -> Ino {
         Ino(IN_SNAPSHOT | u64::from(number) << INODE_BITS | self.0)
     }
 
     /// The number of the snapshot that this inode is in. `None` for an inode of the live tree.
     pub fn snapshot(self) -> Option<u32> {
+        // Bit 60 must be set, and no higher bit.
         let is_in_snapshot = self.0 / IN_SNAPSHOT == 1;
         let number = (self.0 >> INODE_BITS) as u32 & NUMBER_MASK;
         is_in_snapshot.then_some(number)
@@ -86,22 +89,24 @@ pub enum SnapshotCommand {
         name: Name,
         verdict: Verdict,
     },
-    /// Proposed by the leader while the disks are full: delete the scheduled snapshots up to the index `through`,
-    /// except the newest of each schedule.
+    /// Proposed by the leader to free space while the disks are full: delete the scheduled snapshots that were taken up
+    /// to the log index `through`. The newest snapshot of each schedule stays.
     GiveUp {
         through: LogIndex,
     },
 }
 
-/// Whether another snapshot fits into the memory and on the disks. The leader [fills it in](crate::State::fill_verdict)
-/// before it proposes the command. The decision needs a comparison of trees, and all writers would wait for that
-/// comparison if it were made while the entry is applied.
+/// Whether another snapshot fits into the memory and on the disks.
+///
+/// To decide that, the trees of the snapshots must be compared, which is slow. If the state machine did so while it
+/// applies the entry, all writers would wait. So the leader decides before it proposes the command, and
+/// [puts its verdict](crate::State::fill_verdict) into the command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     #[default]
     Fits,
-    /// The snapshot fits after the scheduled snapshots up to this index are deleted. The newest snapshot of each other
-    /// schedule stays.
+    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. The newest snapshot of each
+    /// schedule stays, unless the new snapshot belongs to the same schedule.
     FitsWithout(LogIndex),
     /// The snapshot does not fit.
     Lacks(Shortage),
@@ -118,7 +123,7 @@ pub enum Shortage {
     Disks,
 }
 
-/// The cluster has deleted scheduled snapshots that their schedules would have kept.
+/// A record that the cluster has deleted scheduled snapshots early, for lack of memory or disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlyDeletion {
     pub time: Timestamp,
@@ -133,22 +138,25 @@ pub struct Schedule {
     pub keep: u32,
     /// When the next snapshot is due.
     pub next: ClusterTime,
-    /// Why the last run has failed, or why snapshots of the schedule were deleted early since that run.
+    /// Why the schedule's last attempt to take a snapshot has failed, or why some of its snapshots were deleted early
+    /// since that attempt. `None`: neither has happened.
     pub failure: Option<Shortage>,
 }
 
-/// A snapshot, and one directory in it.
+/// One item in the list of a directory's snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotEntry {
     pub name: Name,
     /// The entry that has taken the snapshot.
     pub index: LogIndex,
     pub time: Timestamp,
+    /// The schedule that has taken the snapshot. `None`: a client has taken it.
     pub schedule: Option<Name>,
+    /// The attributes of the directory in this snapshot.
     pub directory: Attributes,
 }
 
-/// The size of what a snapshot contains, and neither a newer snapshot nor the live tree does.
+/// The size of the data that a snapshot contains, but that no newer snapshot and not the live tree contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSize {
     pub disk_bytes: u64,

@@ -1,18 +1,19 @@
-//! Virtual attributes of `user.keelfs.*`: their names, and the commands that they become. `values` has the syntax of
-//! their values.
+//! Virtual attributes: the extended attributes `user.keelfs.*`, which are not stored, but stand for commands and
+//! queries.
 //!
-//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call, so users type these values. Each
-//! attribute becomes one command: for example, setting `user.keelfs.ttl` to `30s` becomes `SetExpiry`. A name without
-//! the prefix is a stored attribute.
+//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call. This file translates the setting
+//! or removal of an attribute into a command. For example, setting `user.keelfs.ttl` to `30s` becomes `SetExpiry`. An
+//! attribute whose name lacks the prefix is simply stored. `values.rs` parses the durations, times and sizes.
 //!
-//! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to
-//! cluster time.
+//! No clock is read here. A `ttl` remains a duration, and `expires` a wall-clock time, until the state machine converts
+//! them to cluster time.
 //!
 //! Decisions:
 //! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its
-//!   file. Cost: no file can expire at the epoch. `0` in a quota means that there is no limit, as for all quota tools.
-//! * `cas` without `ttl=` keeps the deadline of the file: a lease that is renewed by compare-and-swap must not become
-//!   permanent.
+//!   file. The cost is that `expires` cannot name the first second of 1970. `0` in a quota means that there is no
+//!   limit, as for all quota tools.
+//! * A compare-and-swap (`cas`) without `ttl=` keeps the deadline of the file. Programs claim a role with a file that
+//!   expires, and an update of that file must not make the claim permanent.
 //! * The flags `XATTR_CREATE` and `XATTR_REPLACE` are ignored for virtual attributes.
 
 pub use super::values::{
@@ -38,21 +39,37 @@ pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Virtual {
+    /// Read-only: the index of the entry that last changed the content.
     Version,
+    /// Read-only: the index of the entry that last changed anything.
     Change,
+    /// Replaces the content, if the file has the given version.
     Cas,
+    /// The version that the target of this file's next rename must have.
     ReplaceIf,
+    /// The time until the inode expires.
     Ttl,
+    /// The time at which the inode expires.
     Expires,
+    /// On a directory: the time after which new files in it expire.
     DefaultTtl,
+    /// Removes the file when the session ends.
     Ephemeral,
+    /// On a directory: the limits for what is below it.
     Quota,
+    /// Read-only: the client that holds an exclusive lock on the file, or else the file's creator.
     Owner,
+    /// Read-only: the fencing token of the file's last exclusive lock.
     LockGen,
+    /// Read-only: who holds locks on the file, and who waits for them.
     Locks,
+    /// Read-only: all readable virtual attributes, in JSON.
     Info,
+    /// On a directory: executes a transaction on its entries.
     Txn,
+    /// Passes one [`Part`] of a content that is too large for `Cas`.
     Stage,
+    /// As `Cas`, with the content that `Stage` has passed.
     CasStaged,
 }
 
@@ -81,7 +98,7 @@ impl Virtual {
     }
 }
 
-/// What to write into an attribute, for a user whose value was refused. `name` has the prefix.
+/// Advice for a user whose value for an attribute was refused. `name` is the full name of the attribute.
 pub fn advice(name: &[u8]) -> &'static str {
     match virtual_name(name).and_then(Virtual::named) {
         Some(Virtual::Cas) => "use a version, optionally ttl=DURATION, a newline, and the content",
@@ -121,12 +138,12 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
     if value.len() > XATTR_VALUE_BYTES_MAX {
         return Err(Refusal::XattrTooLarge);
     }
-    let Some(short) = virtual_name(name) else {
+    let Some(short_name) = virtual_name(name) else {
         let name = Bytes::copy_from_slice(name);
         let value = Bytes::copy_from_slice(value);
         return Ok((Command::SetXattr { ino, name, value, mode }, Bytes::new()));
     };
-    let command = match Virtual::named(short).ok_or(Refusal::Invalid)? {
+    let command = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
         Virtual::Cas => return compare_and_swap(ino, value),
         Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
         Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
@@ -138,7 +155,8 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
         Virtual::Txn => Command::Transaction(Box::new(transaction(ino, value)?)),
-        // These two are no single command: a mount collects their parts in its memory (see `Part` and `StagedCas`).
+        // These attributes become no command here. A mount handles them itself, with `Part` and `StagedCas`, because it
+        // must collect the parts of the content in its memory.
         Virtual::Stage | Virtual::CasStaged => return Err(Refusal::NotPermitted),
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
             return Err(Refusal::NotPermitted);
@@ -150,10 +168,10 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
 /// The command for removing an attribute. Fails with `NotPermitted` for attributes that cannot be cleared, and with
 /// `Invalid` for unknown names with the prefix.
 pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
-    let Some(short) = virtual_name(name) else {
+    let Some(short_name) = virtual_name(name) else {
         return Ok(Command::RemoveXattr { ino, name: Bytes::copy_from_slice(name) });
     };
-    match Virtual::named(short).ok_or(Refusal::Invalid)? {
+    match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
         Virtual::ReplaceIf => Ok(Command::SetReplaceIf { ino, version: None }),
         Virtual::Ttl | Virtual::Expires => Ok(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }),
         Virtual::DefaultTtl => Ok(Command::SetDefaultTtl { ino, ttl_ns: None }),
@@ -172,7 +190,8 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     }
 }
 
-/// Parse `DURATION inside`, `DURATION unchanged`, or a plain `DURATION`.
+/// Parse `DURATION inside` or `DURATION unchanged`, which make the directory a folder for temporary files, or a plain
+/// `DURATION`.
 fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
     if let Some(duration) = strip_inside(value) {
         return Ok(Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? });
@@ -196,7 +215,9 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
 /// bytes of the content.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Part<'a> {
+    /// A word that the program chooses. The parts of one content have the same id.
     pub id: &'a [u8],
+    /// The number of bytes in the earlier parts.
     pub offset: u64,
     pub bytes: &'a [u8],
 }
@@ -251,7 +272,8 @@ fn first_word(text: &[u8]) -> (&[u8], &[u8]) {
     (word, rest.trim_ascii_start())
 }
 
-/// One item in the value of `txn`.
+/// One item in the value of `txn`, such as `{"if":"a","version":912}` or `{"mv":"b","to":"a"}`. The first two variants
+/// are checks: the file `if` must have this version, or be locked with this fencing token.
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum Clause {
@@ -279,7 +301,7 @@ fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
         }
     }
 
-    if checks.len().max(steps.len()) > TRANSACTION_STEPS_MAX {
+    if checks.len() > TRANSACTION_STEPS_MAX || steps.len() > TRANSACTION_STEPS_MAX {
         return Err(Refusal::Invalid);
     }
     Ok(Transaction { checks, steps, spares: Vec::new() })

@@ -1,8 +1,8 @@
 //! Transactions, as plain data: checks, and steps that are executed together or not at all.
 //!
 //! For example, a transaction checks that `config` has version 41, and then writes both `config` and `config.sum`. The
-//! new contents are uploaded before, as [pieces](crate::Command::Stage). `commands/transaction.rs` executes
-//! transactions.
+//! client uploads the new contents before the transaction, with [`Command::Stage`](crate::Command::Stage). Each upload
+//! is a *piece*: a file without a name. `commands/transaction.rs` executes transactions.
 
 use super::types::{Ino, Location, LogIndex};
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,12 @@ pub struct Transaction {
     /// The preconditions. All of them are evaluated before the first step.
     pub checks: Vec<Check>,
     pub steps: Vec<Step>,
-    /// Further pieces, which are empty. No two files may have the same version, so the changed files take over the
-    /// versions of the pieces. These pieces exist only to supply more versions.
+    /// Empty pieces that only supply versions.
+    ///
+    /// A version is a log index, and no two files may have the same version. But a transaction has only one index. So
+    /// when it changes several files, the further files take over the versions of its pieces, each of which was
+    /// uploaded by an entry of its own. If the steps have too few usable pieces for that, the client adds these spare
+    /// ones.
     pub spares: Vec<Ino>,
 }
 
@@ -29,8 +33,10 @@ pub enum Check {
 /// One change in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// As `Put`, with the content of these pieces. With `is_ephemeral`, an existing file is not overwritten, but
-    /// replaced by a new inode.
+    /// Create the file, or replace its whole content, with the contents of these pieces. `mode` is for a new file.
+    ///
+    /// With `is_ephemeral`, the file is removed when the session ends. An existing file is then not overwritten, but
+    /// replaced by a new inode, because the end of the session would remove the existing file's other names too.
     Write {
         at: Location,
         pieces: Vec<Ino>,
@@ -76,7 +82,7 @@ impl Transaction {
         written.chain(&self.spares).copied()
     }
 
-    /// The directory of each name in the checks and the steps.
+    /// The directory of each name in the checks and the steps, so that the caller can replace these inode numbers.
     pub fn directories_mut(&mut self) -> Vec<&mut Ino> {
         let checked = self.checks.iter_mut().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
         let changed = self.steps.iter_mut().flat_map(|step| match step {

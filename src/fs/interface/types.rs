@@ -7,13 +7,14 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The newest state format that this build supports. The format determines the items of an export and the rules by
-/// which entries are applied.
+/// The newest state format that this build supports. The format determines what a Raft snapshot contains, and the rules
+/// by which entries are applied.
 pub const FORMAT: u32 = 17;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
-/// From this format on, the times of changes follow the leader's clock even when that clock is set far back.
+/// From this format on, if the leader's clock is set far back, later changes get their times from that corrected clock.
+/// In earlier formats, the times of changes stand still until the clock has caught up.
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 /// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
@@ -21,10 +22,10 @@ pub const WITNESSES_FORMAT: u32 = 14;
 pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 /// The first format with the commands that `keelfs update` needs for large contents and new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
-/// From this format on, all leaders know that an idle cluster makes few entries.
+/// From this format on, idle mounts may renew their sessions seldom, and an idle leader may propose fewer ticks.
 pub(crate) const IDLE_FORMAT: u32 = 15;
-/// From this format on, a change can renew the deadline of a temporary file, and an expiry recalls a delegation with a
-/// cause of its own.
+/// From this format on, a folder for temporary files can have the word `unchanged`, with which each change of a file
+/// renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
@@ -42,7 +43,7 @@ impl Ino {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
 
-/// Identifies a session: the index of the entry that opened it.
+/// Identifies a session: the index of the entry that opened it. 0 stands for no session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
@@ -69,14 +70,18 @@ impl Timestamp {
         Timestamp { seconds: self.seconds.saturating_add_unsigned(later.as_secs()), nanos: later.subsec_nanos() }
     }
 
-    /// Whether this time is too far ahead of a clock to be explained by skew. Then one of the two was wrong.
+    /// Whether this time is so far ahead of `clock` that skew cannot explain it. Then either the clock that gave this
+    /// time was wrong, or `clock` is.
     pub fn is_far_ahead_of(self, clock: Timestamp) -> bool {
         self > clock.after(CLOCK_SKEW_NS_MAX)
     }
 }
 
-/// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that
-/// cluster time never falls and wall time strictly rises, unless a clock was set far back.
+/// The index and the times of a log entry. The leader sets the times when it proposes the entry.
+///
+/// The clocks of successive leaders may disagree, so the state machine adjusts both times when it applies the entry.
+/// The cluster time then never falls. The wall-clock time rises with each entry, unless the leader's clock was set far
+/// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub index: LogIndex,
@@ -91,8 +96,8 @@ pub struct Name(NameBytes);
 /// The longest name that needs no allocation, in bytes. A [`Name`] then takes 24 bytes.
 const SHORT_NAME_BYTES_MAX: usize = 22;
 
-/// The storage of a [`Name`]. The length alone determines the variant, and unused bytes are zero, so the derived
-/// comparison and hash are correct.
+/// The storage of a [`Name`]. Equal names are stored equally, because the length alone determines the variant, and
+/// unused bytes are zero. So the derived equality and hash are correct.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum NameBytes {
     Short { length: u8, bytes: [u8; SHORT_NAME_BYTES_MAX] },
@@ -192,8 +197,9 @@ pub struct Location {
     pub name: Name,
 }
 
-/// The caller's user and group, as reported by the kernel of its machine. That kernel checks access
-/// (`default_permissions`); apply uses the credentials for the owner of new inodes and to clear setuid and setgid bits.
+/// The caller's user and group, as reported by the kernel of its machine. That kernel also checks the caller's access
+/// (the mount option `default_permissions`). The state machine uses the credentials to set the owner of new inodes, and
+/// to decide whether a change clears setuid and setgid bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     pub uid: u32,
@@ -230,15 +236,17 @@ pub struct Attributes {
     pub atime: Timestamp,
     pub mtime: Timestamp,
     pub ctime: Timestamp,
+    /// When the inode was created.
     pub btime: Timestamp,
-    /// Index of the entry that last changed the content (of a directory: its entries), or of the rename that replaced
-    /// another inode with this one.
+    /// Index of the entry that last changed the content; the content of a directory is its list of names. A rename that
+    /// puts this inode in place of another one counts as such a change too.
     pub version: LogIndex,
     /// Index of the entry that last changed anything.
     pub change: LogIndex,
 }
 
-/// A violated invariant of the state: its number, such as `I7`, and a description of the violation.
+/// A violated invariant of the state: its number in the list at [`State`](crate::State), such as `I7`, and a
+/// description of the violation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invariant {number} is broken: {what}")]
 pub struct Broken {

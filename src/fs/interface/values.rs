@@ -1,9 +1,9 @@
 //! Durations, sizes, times and quotas, as users type them.
 //!
 //! Decisions:
-//! * Every usual spelling that has one meaning is accepted: any letter case, white space, any order. Nothing is
-//!   guessed, because a wrong guess could delete a file: a time without a zone is refused, and so is a number that is
-//!   no likely Unix time.
+//! * Every usual spelling that has only one meaning is accepted: any letter case, white space, and the parts in any
+//!   order. Nothing is guessed, because a wrong guess at an expiry could delete a file. So a time without a zone is
+//!   refused, and so is a number that is unlikely to be meant as a Unix time.
 //! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
 
 use super::arguments::{ExpiryChange, Quota};
@@ -18,16 +18,20 @@ const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
 const UNIX_TIME_LAST: u64 = 253_402_300_799;
 
 /// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`,
-/// `2w`, `1.5h`, `1h30m`. The units are those of the crate `humantime`, whose own parser panics if the sum overflows.
+/// `2w`, `1.5h`, `1h30m`. The units are those of the crate `humantime`. That crate's parser is not used, because it
+/// panics if the sum overflows.
 pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
     let text = text.trim_ascii();
-    if let Some(seconds) = quantity(text, SECOND_NS) {
-        return Ok(seconds);
+    // A number without a unit means seconds.
+    if let Some(total_ns) = quantity(text, SECOND_NS) {
+        return Ok(total_ns);
     }
 
     let mut total_ns = 0_u64;
+    // `M` means months. But a user who writes other units in capitals too, as in `1H30M`, probably means minutes. So
+    // that combination is refused.
     let mut has_months = false;
-    let mut has_capitals = false;
+    let mut has_other_capitals = false;
     let mut rest = text;
     // Each round reads a number, its unit, and the separators before the next number.
     loop {
@@ -35,7 +39,7 @@ pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
         let (unit, after_unit) =
             split_where(after_number.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
         has_months |= unit == b"M";
-        has_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
+        has_other_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
 
         let unit_ns = time_unit_ns(unit).ok_or(Refusal::Invalid)?;
         let part_ns = quantity(number, unit_ns).ok_or(Refusal::Invalid)?;
@@ -47,8 +51,7 @@ pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
         }
     }
 
-    // `M` means months. But a user who writes `1H30M` probably means minutes, so that spelling is refused.
-    if has_months && has_capitals { Err(Refusal::Invalid) } else { Ok(total_ns) }
+    if has_months && has_other_capitals { Err(Refusal::Invalid) } else { Ok(total_ns) }
 }
 
 /// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4 MiB` (multiples of 1024), `4MB` (of 1000).
@@ -77,11 +80,13 @@ fn size_unit_bytes(unit: &[u8]) -> Option<u64> {
     base.checked_pow(exponent)
 }
 
-/// As in systemd, `m` is a minute and `M` a month. All other units may have any letter case.
+/// The number of nanoseconds in a unit of time. As in systemd, `m` is a minute and `M` a month. All other units may
+/// have any letter case. A month has 30.44 days, and a year 365.25.
 fn time_unit_ns(unit: &[u8]) -> Option<u64> {
     let unit = if unit == b"M" { b"month".into() } else { unit.to_ascii_lowercase() };
     Some(match unit.as_slice() {
         b"ns" | b"nsec" | b"nanos" => 1,
+        // The last spelling is `µs` in UTF-8.
         b"us" | b"usec" | b"\xc2\xb5s" => 1_000,
         b"ms" | b"msec" | b"millis" | b"millisecond" | b"milliseconds" => 1_000_000,
         b"s" | b"sec" | b"secs" | b"second" | b"seconds" => SECOND_NS,
@@ -129,20 +134,28 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     })
 }
 
-/// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with
-/// its zone. Fractions of a second are rounded up, so that nothing expires early. A backup adds `inside` to the expiry
-/// that a file has from its folder.
+/// Parse the value of `user.keelfs.expires`, which is one of these:
+///
+/// * `0`, for no deadline;
+/// * Unix seconds, optionally after an `@`, as `date -d` takes them;
+/// * a date, which means 00:00 UTC;
+/// * a date and a time with its zone. Fractions of a second are rounded up, so that nothing expires early.
+///
+/// The word `inside` may follow. Then the deadline holds only inside a folder for temporary files. A backup uses that
+/// form for a file that has its deadline from its folder.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
-    let inside = strip_inside(text);
-    let text = inside.unwrap_or(text).trim_ascii();
-    let unix_seconds = match parse_decimal(text.strip_prefix(b"@").unwrap_or(text)) {
+    let before_inside = strip_inside(text);
+    let is_inside = before_inside.is_some();
+    let time = before_inside.unwrap_or(text).trim_ascii();
+
+    let parsed = match parse_decimal(time.strip_prefix(b"@").unwrap_or(time)) {
         Ok(0) => return Ok(ExpiryChange::Clear),
         Ok(seconds) if UNIX_TIMES.contains(&seconds) || seconds == UNIX_TIME_LAST => i64::try_from(seconds).ok(),
         Ok(_) => None,
-        Err(_) => parse_date(text).or_else(|| parse_time(text)),
+        Err(_) => parse_date(time).or_else(|| parse_time(time)),
     };
-    let unix_seconds = unix_seconds.ok_or(Refusal::Invalid)?;
-    Ok(if inside.is_some() { ExpiryChange::InsideAt { unix_seconds } } else { ExpiryChange::At { unix_seconds } })
+    let unix_seconds = parsed.ok_or(Refusal::Invalid)?;
+    Ok(if is_inside { ExpiryChange::InsideAt { unix_seconds } } else { ExpiryChange::At { unix_seconds } })
 }
 
 /// The text before the final word `inside`. `None` if the text does not end with that word.
@@ -169,6 +182,7 @@ pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
         return Ok(Quota { bytes: limit(parse_size(&text)?), files: None });
     };
 
+    // The text is `BEFORE files=COUNT AFTER`. The size may be in either part, but not in both.
     let (before, setting) = text.split_at(position);
     let value = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
     let (count, after) = split_where(value, |b| !b.is_ascii_alphanumeric() && b != b'.');
@@ -183,19 +197,27 @@ pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
     Ok(Quota { bytes, files })
 }
 
-/// Whether the text after `files=COUNT` is a size. It might instead be more digits of the count, as in `files=100,000`
-/// or `files=1 500`.
+/// Whether the text after `files=COUNT` is meant as a size. It might instead be more digits of the count, as in
+/// `files=100,000` or `files=1 500`, and must then be refused.
 fn is_size_after_count(after: &[u8]) -> bool {
-    let size = without_separators(after);
     let is_separated = after.first().is_some_and(|b| is_separator(*b));
+    if !is_separated {
+        return false;
+    }
+    let size = without_separators(after);
     let is_only_digits = size.iter().all(u8::is_ascii_digit);
-    let may_be_digit_group = !after.starts_with(b" ") || size.starts_with(b"0") || size.len() <= 3;
-    is_separated && !(is_only_digits && may_be_digit_group)
+    if !is_only_digits {
+        return true;
+    }
+    // A plain number is a size only if it follows a space, and does not look like a group of digits: `files=5 1024`.
+    let looks_like_digit_group = size.len() <= 3 || size.starts_with(b"0");
+    after.starts_with(b" ") && !looks_like_digit_group
 }
 
 /// Parse a number of files, whose suffix must be in lower case. As in setquota(8), `k` is a thousand; `ki` is 1024.
 fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
     match text.last() {
+        // With `b` appended, the suffixes are those of sizes: `kb` is 1000, and `kib` is 1024.
         Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i') => parse_size(&[text, b"b"].concat()),
         _ => parse_decimal(text),
     }
@@ -243,12 +265,14 @@ pub fn parse_date(text: &[u8]) -> Option<i64> {
 /// Unix seconds.
 fn parse_time(text: &[u8]) -> Option<i64> {
     let (date, rest) = text.split_at_checked("2027-12-25".len())?;
-    let rest = rest.strip_prefix(b"T").or_else(|| rest.strip_prefix(b"t")).or_else(|| rest.strip_prefix(b" "))?;
-    let (time, zone) = split_where(rest.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
-    let time: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
-    let seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
+    let [b'T' | b't' | b' ', after_separator @ ..] = rest else { return None };
+    let (time, zone) = split_where(after_separator.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
 
-    let as_if_utc = parse_utc(&[date, b"T", &time, seconds].concat())?;
+    // `date -Ins` prints a decimal comma, and users omit the seconds. `parse_utc` accepts neither.
+    let time_with_point: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
+    let omitted_seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
+
+    let as_if_utc = parse_utc(&[date, b"T", &time_with_point, omitted_seconds].concat())?;
     as_if_utc.checked_sub(parse_zone(zone.trim_ascii())?)
 }
 
@@ -260,8 +284,8 @@ fn parse_utc(text: &[u8]) -> Option<i64> {
     i64::try_from(since_epoch.as_secs()).ok()?.checked_add(i64::from(has_fraction))
 }
 
-/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several
-/// meanings.
+/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones are refused,
+/// because a name such as `CST` has several meanings.
 fn parse_zone(zone: &[u8]) -> Option<i64> {
     let (sign, hours, minutes) = match *zone.to_ascii_uppercase() {
         [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return Some(0),
