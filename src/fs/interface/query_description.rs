@@ -102,7 +102,8 @@ impl Query {
             | Query::TestLock { ino, .. }
             | Query::LockStanding { ino, .. } => since(FirstRelease, Cheap, Small, Needs::Inode(*ino)),
             Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
-            // A listing in a snapshot counts as costly, however few entries the client asks for.
+            // A snapshot hides some entries, such as files that expire. A listing there may skip any number of them, and
+            // so is costly, however few entries the client asks for.
             Query::ReadDirectory { ino, limit, .. } => {
                 let cost = if ino.snapshot().is_some() { Costly } else { Cheap };
                 let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));
