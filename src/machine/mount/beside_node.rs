@@ -1,5 +1,5 @@
-//! The mount beside a node. It is a separate process, so programs continue while the node is restarted, upgraded or
-//! removed.
+//! The mount beside a node, as `keelfs serve --mount` asks for it. This code runs in the node's process. The mount is a
+//! separate process, so programs continue while the node is restarted, upgraded or removed.
 //!
 //! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
 //! again by its path and its cluster ([`Service`]), and starts it again if it has died.
@@ -31,7 +31,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// How long after its end the mount is started again: at first, and at most.
+/// The delay before a failed mount is started again: at first, and at most.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 /// Number of lines of the mount's log that a warning quotes when the mount fails.
@@ -41,7 +41,7 @@ const LOG_LINES: usize = 3;
 enum MountServer {
     /// The process was running already.
     Found(Daemon),
-    /// This node has started the process. `log_from`: where the output of this start begins in the log.
+    /// This node has started the process. `log_from`: the size of the mount's log file before this start, in bytes.
     Started { child: Child, log_from: u64 },
 }
 
@@ -58,18 +58,20 @@ impl MountServer {
 struct LastAttempt {
     /// The mount point. Its symlinks are resolved once an attempt has got that far.
     path: PathBuf,
-    /// `None`: the mount's process has ended.
+    /// `None`: the mount's process has ended, or has not started yet.
     process: Option<MountProcess>,
     /// Why the mount has ended, or could not be started.
     error: Option<String>,
 }
 
 impl LastAttempt {
-    /// The state of the mount now. Somebody else may have mounted the directory since the attempt.
+    /// The state of the mount now. Forgets the error of the attempt if the directory is served by now.
     fn check(&mut self) -> OwnMount {
         let mount = mounted_at(&self.path);
+        // The process of a mount announces itself, through a socket, once it answers the kernel's requests.
         if mount.as_ref().is_some_and(is_announced) {
             self.error = None;
+            // If the node knows no process, somebody else has mounted the directory since the attempt.
             return self.process.map_or(OwnMount::Foreign, OwnMount::Served);
         }
         let state = if mount.is_some() { "it has not reached the cluster yet" } else { "nothing is mounted there" };
@@ -94,10 +96,11 @@ pub struct NodeMount {
 }
 
 impl NodeMount {
-    /// Start the mount's process. It mounts at once, whether a node responds or not. From now on the directory is a
-    /// mount point: programs can use it only while something is mounted there.
+    /// Start the mount's process, which mounts at once, whether a node responds or not. First the local directory is
+    /// *closed*: it becomes inaccessible, so that programs cannot write to the local disk while nothing is mounted.
     pub fn start(&self) -> ExitResult<Child> {
-        // Opening an automounter's directory would wait for this same mount.
+        // Closing the directory needs a handle to it. For an automounter's directory, that open(2) would wait for the
+        // very mount that is about to be made.
         if !is_automounted(&self.path) {
             self.close_directory()?;
         }
@@ -132,14 +135,15 @@ impl NodeMount {
         Ok(())
     }
 
-    /// The process that serves the mount. `None` also if the mount was unmounted, even if programs still use it.
+    /// The process that serves the mount. After a lazy unmount the result is `None`, although that process may still
+    /// run.
     pub fn server(&self) -> Option<Daemon> {
         let path = points::absolute(&self.path).ok().filter(|path| points::found(path) == Found::Ours)?;
         Daemon::find(&Service::Mount { path, cluster: self.cluster })
     }
 
-    /// Keep the directory mounted until `stop`. After an unmount, only the SIGUSR1 of `keelfs remount` mounts it again.
-    /// `started` is notified once the mount's process runs or could not be started.
+    /// Keep the directory mounted until `stop`. If a user unmounts it, it stays unmounted until `keelfs remount` sends
+    /// SIGUSR1 to this process. `started` is notified once the mount's process runs or could not be started.
     pub async fn keep(self, started: Arc<Notify>, stop: CancellationToken) {
         let hangups = self.clone().forward_hangups();
         stop.run_until_cancelled(async { tokio::join!(hangups, self.keep_mounted(&started)) }).await;
@@ -160,16 +164,17 @@ impl NodeMount {
     /// Mount, and mount again after each failure, with a growing delay.
     async fn keep_mounted(mut self, started: &Notify) {
         // Listen from the start: the signal of `keelfs remount` may arrive before this task has noticed the unmount.
-        let mut requests = signal(SignalKind::user_defined1());
+        let mut remount_requests = signal(SignalKind::user_defined1());
         let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), process: None, error: None }));
-        let reported = last.clone();
-        report_own_mount(move || reported.lock().check());
+        let for_status = last.clone();
+        report_own_mount(move || for_status.lock().check());
 
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let since = Instant::now();
             let ended = self.until_ended(started, &last).await;
             last.lock().process = None;
+            // The error may quote indented lines of the mount's log. Join them into one line for the status.
             last.lock().error = ended.as_ref().err().map(|why| why.message.replace("\n    ", ": "));
 
             let path = self.path.display();
@@ -178,12 +183,12 @@ impl NodeMount {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // A user has unmounted it. A mount whose process was killed would still be in the kernel's table.
+                // Nothing is mounted, so a user has unmounted. A killed process leaves its mount in the kernel's table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());
-                    let Ok(requests) = &mut requests else { return };
-                    requests.recv().await;
+                    let Ok(remount_requests) = &mut remount_requests else { return };
+                    remount_requests.recv().await;
                     continue;
                 }
                 Ok(()) => tracing::warn!("the process of the mount at {path} was killed: mounting again"),
@@ -196,7 +201,8 @@ impl NodeMount {
         }
     }
 
-    /// Find the mount or start it, and wait until it ends. Fails if it could not be started, or ended with an error.
+    /// Find the mount's process or start it, and wait until it ends. Fails if it could not be started, or has ended
+    /// with an error. Only a child has a known exit status, so the end of a process that was found always gives `Ok`.
     async fn until_ended(&mut self, started: &Notify, last: &Mutex<LastAttempt>) -> ExitResult {
         let mount = self.clone();
         let attempt = spawn_blocking(move || mount.find_or_start()).await.context(cannot_wait)?;
@@ -230,6 +236,7 @@ impl NodeMount {
             return Ok((self.path, MountServer::Found(server)));
         }
 
+        // Warn of local files that the mount will hide. Under a dead mount or an automounter, they cannot be listed.
         if points::found(&self.path) != Found::Ours
             && !is_automounted(&self.path)
             && let Some(hidden) = hidden_by_mount(&self.path)
@@ -242,7 +249,8 @@ impl NodeMount {
         Ok((self.path, MountServer::Started { child, log_from }))
     }
 
-    /// An existing mount keeps its options. Log a warning if other ones are wanted now.
+    /// A running mount keeps its options. Log a warning if other options are wanted now, unless `keelfs remount` is
+    /// about to apply them.
     fn warn_of_other_options(&self, server: &Daemon) {
         let has = server.option("-o").unwrap_or_default();
         let wanted = self.options.join(",");
@@ -256,14 +264,15 @@ impl NodeMount {
     }
 }
 
-/// Waits for the mount's process. If it fails, the error quotes the end of its `log` after byte `log_from`, or else of
-/// the journal.
+/// Waits for the mount's process. If the process fails, the error quotes its last output: the end of the file `log`
+/// after byte `log_from`, or without such a file, its last line in the journal.
 fn wait_for_child(mut child: Child, log: Option<PathBuf>, log_from: u64) -> ExitResult {
     let status = child.wait().context(cannot_wait)?;
     let last_output = match (status.code(), log) {
         (Some(0), _) => return Ok(()),
         (_, Some(log)) => last_lines(&log, log_from, LOG_LINES),
         (Some(_), None) => last_line_in_journal(child.id()).unwrap_or_default(),
+        // A signal has ended the process.
         (None, None) => String::new(),
     };
     Err(ExitError::failed(format!("its process ended ({status}){last_output}")))
@@ -289,8 +298,8 @@ pub fn log_remaining(path: &Path) {
     }
 }
 
-/// Make the directory usable for programs after the node has left its cluster. Its mount continues with the other nodes
-/// until it is unmounted.
+/// After the node has left its cluster, make the closed directory under the mount accessible again. The mount itself
+/// continues with the other nodes until it is unmounted.
 pub fn release(path: &Path) {
     if let Err(why) = points::underneath(path).and_then(|point| point.reopen()) {
         tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", shell_word(path));

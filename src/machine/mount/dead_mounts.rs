@@ -3,12 +3,13 @@
 //! For example, the process of `/srv/shared` is killed, and a new mount takes its place. A container that has a volume
 //! there still has the old mount, and gets `ENOTCONN` until it is restarted.
 //!
-//! A dead mount is soon detached. Then no table says where it was, and an open file does not tell its file system. So
-//! each mount of root leaves a *record* of its device and its path. A record is never removed, because a mount outlives
-//! its process. The next mount that gets the device replaces it.
+//! A dead mount is soon unmounted lazily, to make room for the new one. After that, the machine's table of mounts no
+//! longer says where the dead mount was, and its open files show only a device number. So each mount that root makes
+//! leaves a *record*: a file with its device number and its mount point. A record is never removed, because programs
+//! can hold a mount long after its process has ended. The next mount that gets the same number overwrites the record.
 //!
-//! Only a request tells that a mount is dead, and a living mount may leave that request waiting. So a mount whose
-//! process is known to run gets none.
+//! Only a request, such as `stat`, proves that a mount is dead. But a living mount may leave that request waiting. So
+//! no request goes to an *announced* mount: one whose process shows by a socket that it runs ([`super::overlap`]).
 
 use super::overlap::announced_devices;
 use super::probe::{self, Health};
@@ -43,7 +44,8 @@ pub fn record_if_unknown(path: &Path) {
     if let Some(mount) = mounted_at(path).filter(MountEntry::is_ours)
         && mount.device_numbers().is_some_and(|device| !records().contains_key(&device))
     {
-        // Only root can write there, and only root restarts workloads.
+        // This fails for other users than root. They need no record, because only root restarts containers and
+        // services.
         let _ = record(path);
     }
 }
@@ -51,8 +53,8 @@ pub fn record_if_unknown(path: &Path) {
 /// The recorded mount points of this boot. A mount may be gone, and another file system may have its device by now.
 fn records() -> BTreeMap<Device, PathBuf> {
     let boot = boot_line();
-    let entries = fs::read_dir(RECORDS).into_iter().flatten().flatten();
-    entries.filter_map(|entry| read_record(&entry, &boot)).collect()
+    let Ok(entries) = fs::read_dir(RECORDS) else { return BTreeMap::new() };
+    entries.filter_map(|entry| read_record(&entry.ok()?, &boot)).collect()
 }
 
 /// The device and the mount point of a record. `None` unless the record begins with the line `boot`.
@@ -76,23 +78,25 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // Leave out a mount that the machine still shows, as through a bind mount, because every process sees that one.
+    // The machine may still show a replaced mount elsewhere, as through a bind mount. Leave that mount out, because
+    // every process sees it.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
     records.into_keys().collect()
 }
 
-/// One search through processes for dead mounts. It remembers the living ones, so that each gets at most one request.
+/// One search through processes for dead mounts. It remembers the living mounts, so that each gets at most one request.
 pub struct Search {
     /// The devices to look for. `None`: those of all keelfs mounts.
     only: Option<BTreeSet<Device>>,
     /// The devices that have a record.
     recorded: BTreeSet<Device>,
-    /// The devices whose mount is not dead, or has not answered.
+    /// The devices of the mounts that count as living: they are announced, have answered, or have left a request
+    /// waiting.
     living: BTreeSet<Device>,
-    /// The mount that this process serves, which gets no request. A process that waits for its own answer could never
-    /// be killed.
+    /// The mount that this process serves. It gets no request, because a process that waits for an answer from itself
+    /// could never be killed.
     own: Option<Device>,
     /// The keelfs mounts in the namespace of this process.
     mounts_of_machine: Vec<DeviceUse>,
@@ -116,28 +120,30 @@ impl Search {
     }
 
     /// Whether the process has a volume, an open file, a mapping or a working directory on a dead mount.
-    pub fn is_hit(&mut self, pid: u32) -> bool {
+    pub fn holds_dead_mount(&mut self, pid: u32) -> bool {
         self.has_dead_volume(pid) || self.has_dead_file(pid, workloads::files_of(pid))
     }
 
-    /// Whether the process may have lost locks or changes on a dead mount. A working directory has neither.
+    /// Whether the process has a file open on a dead mount, and so may have lost locks or changes. A working directory
+    /// does not count, because it has neither.
     pub fn has_dead_open_file(&mut self, pid: u32) -> bool {
         let mut files = workloads::files_of(pid);
         files.retain(|file| !file.link.ends_with("cwd"));
         self.has_dead_file(pid, files)
     }
 
-    /// Whether the process has a volume on a dead mount. A dead mount that the machine still has does not count for
-    /// the processes that merely see it.
+    /// Whether the process has a volume on a dead mount. If the machine's own table still has the dead mount, many
+    /// processes see it without having it as a volume. Such an entry *mirrors* that of the machine, and does not count.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
         let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
-            // With hundreds of bind mounts, the comparisons below are slow.
+            // Skip living mounts early, because the comparisons below are slow with hundreds of bind mounts.
             if self.living.contains(&mount.device) {
                 continue;
             }
-            // The path to a mount inside our own would send a request to our own.
+            // The request goes to `link`, a path through `/proc/PID/root`. If that path passes through the mount that
+            // this process serves, its lookup would make this process wait for itself.
             let is_behind_own = own.iter().any(|own| mount.link.starts_with(&own.link) && mount.link != own.link);
             if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
                 return true;
@@ -149,10 +155,12 @@ impl Search {
     /// Whether one of these files of the process is on a dead mount.
     pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<DeviceUse>) -> bool {
         files.retain(|file| self.recorded.contains(&file.device));
+        // Another file system may have got the device number since the record was written.
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }
 
-    /// Whether a mount that this search looks for is dead. This sends it a request, unless it is known to live.
+    /// Whether the held file or mount is on a dead mount that this search looks for. This sends a request to the mount,
+    /// unless the mount is known to live.
     fn is_dead(&mut self, held: &DeviceUse) -> bool {
         let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
         if !is_wanted || self.own == Some(held.device) || self.living.contains(&held.device) {

@@ -1,5 +1,5 @@
-//! Mount points are closed while nothing is mounted on them. Otherwise programs would write data to the local disk that
-//! is meant for the cluster.
+//! Makes the local directory of a mount point inaccessible, or *closes* it. Otherwise, whenever nothing is mounted
+//! there, programs would write data to the local disk that is meant for the cluster.
 //!
 //! A closed directory has mode 0. It is also immutable, because modes do not restrict root. An extended attribute keeps
 //! the former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or
@@ -23,9 +23,10 @@ use std::path::{Path, PathBuf};
 const FORMER_MODE: &str = "user.keelfs.former-mode";
 /// How many names of hidden files a warning shows.
 const NAMES_SHOWN: usize = 3;
+/// The flags for opening a mount point.
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// The directory of a mount point, even if something is mounted on it.
+/// A handle to the local directory of a mount point. The handle still reaches that directory when a mount covers it.
 #[derive(Debug)]
 pub struct MountPoint {
     path: PathBuf,
@@ -33,8 +34,10 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// The directory at this path (absolute, without symlinks), which no keelfs mount may cover. If a user who is not
-    /// root has closed it, it becomes accessible again.
+    /// The directory at this path, which must be absolute and without symlinks. No keelfs mount may cover it.
+    ///
+    /// A user other than root cannot get a handle to a closed directory, because of its mode 0. So in that case the
+    /// owner gets the permissions back first.
     pub fn at(path: &Path) -> ExitResult<MountPoint> {
         let opened = match open(path, DIRECTORY, Mode::empty()) {
             Err(Errno::ACCESS) if is_closed(path) => {
@@ -46,8 +49,8 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which has no
-    /// mounts on top of it. Only root can make such a clone.
+    /// The directory that the mount at this path covers. It is reached through a clone of the mount that contains the
+    /// parent directory, because a clone has no other mounts on top of it. Only root can make such a clone.
     pub fn beneath(path: &Path) -> ExitResult<MountPoint> {
         let what = || format!("cannot access the directory below the mount at {}", path.display());
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
@@ -58,22 +61,22 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// Keep programs out, as far as this file system and user allow it. Log a warning about the rest.
+    /// Close the directory: set its mode to 0, and make it immutable. If a step fails, log who can still write there.
     pub fn close(&self) {
         let path = self.path.display();
         let flags = ioctl_getflags(&self.directory);
         if flags.is_ok_and(|flags| flags.contains(IFlags::IMMUTABLE)) {
+            // The directory is closed already, or else the administrator has protected it.
             return;
         }
 
-        if let Err(why) = self.take_mode() {
+        if let Err(why) = self.save_and_clear_mode() {
             let why = plain(&why);
             tracing::warn!("while nothing is mounted at {path}, programs can write to the local disk there: {why}");
             return;
         }
-        let Err(why) = flags.and_then(|flags| ioctl_setflags(&self.directory, flags | IFlags::IMMUTABLE)) else {
-            return;
-        };
+        let made_immutable = flags.and_then(|flags| ioctl_setflags(&self.directory, flags | IFlags::IMMUTABLE));
+        let Err(why) = made_immutable else { return };
 
         let message = format!(
             "while nothing is mounted at {path}, programs of root can write to the local disk there: the directory cannot be \
@@ -84,8 +87,8 @@ impl MountPoint {
         if geteuid().is_root() { tracing::warn!("{message}") } else { tracing::info!("{message}") }
     }
 
-    /// Set the mode to 0, and save the former mode unless one is saved already.
-    fn take_mode(&self) -> rustix::io::Result<()> {
+    /// Save the present mode, unless an earlier call has saved one, and then set the mode to 0.
+    fn save_and_clear_mode(&self) -> rustix::io::Result<()> {
         if self.former_mode().is_none() {
             let mode = fstat(&self.directory)?.st_mode & 0o7777;
             fsetxattr(&self.directory, FORMER_MODE, format!("{mode:o}").as_bytes(), XattrFlags::empty())?;
@@ -111,7 +114,7 @@ impl MountPoint {
         fremovexattr(&self.directory, FORMER_MODE)
     }
 
-    /// `None`: keelfs has not closed the directory.
+    /// The mode that the directory had before it was closed. `None`: keelfs has not closed the directory.
     fn former_mode(&self) -> Option<Mode> {
         let mut value = [0; 8];
         let length = fgetxattr(&self.directory, FORMER_MODE, &mut value[..]).ok()?;
@@ -120,7 +123,8 @@ impl MountPoint {
     }
 }
 
-/// A warning about the files that a mount on this directory hides. Only root can see into a closed directory.
+/// A warning about the files that a mount on this directory would hide. `None`: the directory is empty, or cannot be
+/// read. Only root can read a closed directory.
 pub fn hidden_by_mount(path: &Path) -> Option<String> {
     let names = fs::read_dir(path).ok()?.flatten().map(|entry| format!("{:?}", entry.file_name()));
     let mut names: Vec<_> = names.take(NAMES_SHOWN + 1).collect();

@@ -1,8 +1,10 @@
-//! Tells the cluster of the programs that a loss has affected, so that `keelfs status` names them on any machine.
+//! Tells the cluster of the programs that a loss has broken, so that `keelfs status` names them on any machine.
 //!
-//! Only the mount knows which programs it has fenced, and only its restart loop knows which containers have not come
-//! back. These lists are a state: each report replaces the former one, and is sent only if something has changed.
-//! Restarts are events, and stay queued until the cluster has them.
+//! Only the mount knows which programs it has fenced, as after a lost lock. And only its *restart loop*, the thread
+//! that restarts containers and services, knows which of those do not work yet. A report has two lists:
+//!
+//! * The *affected* programs are fenced or do not work now. This list replaces that of the former report.
+//! * The *restarted* programs are events. Each stays queued here until the cluster has received it.
 
 use super::restarts::Findings;
 use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
@@ -22,14 +24,14 @@ const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// Polls the fenced programs and the findings of the restart loop, and reports them. Never returns.
 pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> Infallible {
-    let mut reporter = Reporter { proxy, reported_in: SessionId(0), reported: Vec::new(), restarted: Vec::new() };
+    let mut reporter = Reporter { proxy, reported_in: None, reported: Vec::new(), restarted: Vec::new() };
     loop {
         let fences = fences.clone();
         let fenced = spawn_blocking(move || fences.processes()).await.unwrap_or_default();
         let problems = findings.lock().problems.clone();
         let restarted = std::mem::take(&mut findings.lock().restarted);
 
-        // The cluster has one list for fenced programs and for the problems that the restart loop has found.
+        // The cluster has one list for both. So a problem is sent as a program, with the problem's text as its name.
         let with_problems = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
         let affected = fenced.into_iter().map(|process| process.program).chain(with_problems).collect();
         reporter.report(affected, restarted).await;
@@ -37,37 +39,39 @@ pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) ->
     }
 }
 
+/// Remembers what the cluster knows, so that a report is sent only if something has changed.
 struct Reporter {
     proxy: Proxy,
-    /// The session of the last report. The cluster forgets the report when that session ends.
-    reported_in: SessionId,
-    /// The fenced programs of the last report.
+    /// The session of the last report, if there was one. The cluster forgets the report when that session ends.
+    reported_in: Option<SessionId>,
+    /// The affected programs of the last report.
     reported: Vec<HitProgram>,
     /// The restarts that the cluster does not know yet.
     restarted: Vec<HitProgram>,
 }
 
 impl Reporter {
-    /// Sends a report, unless the cluster knows everything. What fails now is sent with the next report.
-    async fn report(&mut self, fenced: Vec<HitProgram>, restarted: Vec<HitProgram>) {
+    /// Sends a report, unless the cluster knows everything. After a failure, the next call tries again.
+    async fn report(&mut self, affected: Vec<HitProgram>, restarted: Vec<HitProgram>) {
         self.restarted.extend(restarted);
         self.restarted.truncate(INCIDENTS_MAX);
         let session = self.proxy.live_session();
-        let fenced = within_limits(&fenced);
-        let known = if self.reported_in == session { &self.reported[..] } else { &[] };
-        if known == fenced && self.restarted.is_empty() {
+        let affected = within_limits(&affected);
+        let known = if self.reported_in == Some(session) { &self.reported[..] } else { &[] };
+        if known == affected && self.restarted.is_empty() {
             return;
         }
 
         let restarted = within_limits(&self.restarted);
         let sent_restarts = restarted.len();
-        let command = Command::ReportPrograms { fenced: fenced.clone(), restarted };
+        let command = Command::ReportPrograms { fenced: affected.clone(), restarted };
         let deadline = Instant::now() + REPORT_TIME;
         match self.proxy.submit_within(session, Credentials::default(), command, Bytes::new(), deadline).await {
-            // Until an upgrade is complete, the cluster refuses reports, and only the mount's log names the programs.
+            // Until an upgrade is complete, the cluster refuses reports as unsupported. Such a report is not repeated,
+            // so only the mount's log names the programs.
             Ok(_) | Err(Failure::Refused(Refusal::Unsupported)) => {
-                self.reported_in = session;
-                self.reported = fenced;
+                self.reported_in = Some(session);
+                self.reported = affected;
                 self.restarted.drain(..sent_restarts);
             }
             Err(why) => tracing::debug!("cannot report the programs that a loss affects: {why}"),

@@ -18,10 +18,13 @@ pub fn options(mount: &MountOptions) -> ExitResult<Option<Options>> {
     Ok(Some(options))
 }
 
-/// Serve the metrics as long as the process runs. The port may be in use: an earlier mount that was replaced lives
-/// until the last program has closed its files. The files matter more than the metrics, so the mount does not wait for
-/// the port, and this retries in the background.
+/// Serve the metrics as long as the process runs.
+///
+/// The port may still belong to an earlier mount: after a lazy unmount, the process of that mount lives until the last
+/// program has closed its files. The new mount must not wait for the port, so it runs this function in a separate task,
+/// which retries until the port is free.
 pub async fn serve(options: Options, activity: Arc<Activity>) {
+    // The last logged error, so that it is not logged again at each attempt.
     let mut reported = String::new();
     loop {
         match Server::bind(&options).await {

@@ -2,15 +2,16 @@
 //!
 //! The crate `fuse` answers the kernel's requests. Everything around that is here:
 //!
-//! * **Before the mount**, [`points`] checks the mount point. [`guard`] closes it, so that programs cannot write to the
-//!   local disk while nothing is mounted.
-//! * **The process** of a mount is [`serving`]. A user starts it, and learns the result through [`parent`]; or a node
-//!   starts it, and keeps it running ([`beside_node`]).
-//! * **After a loss**, for example when that process was killed, containers still hold the dead mount. [`dead_mounts`]
-//!   finds them, `restarts` restarts them, and `incidents` tells the cluster.
+//! * **Before the mount**, [`points`] checks the mount point. [`guard`] makes that directory inaccessible, so that
+//!   programs cannot write to the local disk while nothing is mounted.
+//! * **The process** of a mount runs [`serving`]. Either a user starts that process, and learns the result through
+//!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
+//! * **After a loss**, programs need a restart. For example, when the mount's process was killed, containers still hold
+//!   the dead mount, on which every call fails. [`dead_mounts`] finds these containers, `restarts` restarts them, and
+//!   `incidents` tells the cluster.
 //!
-//! A request to a mount may never return. So this code reads the kernel's tables where it can ([`points`],
-//! [`overlap`]), and [`probe`] makes its requests in another thread, with a time limit.
+//! A system call on a mount may never return, as when the cluster has no majority. So this code reads the kernel's
+//! tables where it can ([`points`], [`overlap`]), and [`probe`] makes its calls in another thread, with a time limit.
 
 pub mod beside_node;
 pub mod dead_mounts;

@@ -1,13 +1,14 @@
-//! Finds other mounts on this machine that show the same files.
+//! Lets each mount announce what it shows, and finds other mounts on this machine that show the same files.
 //!
-//! The kernel takes two mounts for two file systems. So `cp` does not notice that it copies a file onto itself, and
-//! empties it.
+//! The kernel takes two mounts of the same tree for two file systems. So `cp` from one mount to the other does not
+//! notice that it copies a file onto itself, and empties the file. A new mount therefore warns of such an overlap.
 //!
-//! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
-//! holds an abstract socket whose name says it: `keelfs/DEVICE/DIRECTORY`. Nobody sends to the socket. Others only read
-//! its name in `/proc/net/unix`, which also tells them that the mount's process runs.
+//! The kernel's table of mounts does not say which cluster and directory a mount shows, and asking a mount may block.
+//! So the process of each mount *announces* that: it holds an abstract Unix socket named `keelfs/DEVICE/DIRECTORY`.
+//! Nobody sends to the socket. Other processes only read its name in `/proc/net/unix`. The socket vanishes with its
+//! process, so it also shows that the mount's process runs.
 //!
-//! The table of sockets is not read with procfs, which fails if any program has chosen a name that is not UTF-8.
+//! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
 use crate::fuse::table::{self, parse_device};
 use crate::machine::host::mount_table::Device;
@@ -18,14 +19,14 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How many steps of a path count, because the name of a socket has only 107 bytes. Directories that differ only deeper
-/// than this count as the same.
+/// How many components of a path are announced, because the name of a socket has only 107 bytes. Directories that
+/// differ only deeper than this count as the same.
 const DEPTH_MAX: usize = 12;
 
 /// A directory of a cluster that this process has mounted.
 pub struct MountedDirectory<'a> {
-    /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for
-    /// its parent.
+    /// The `DIRECTORY` in the socket's name: a short hash of the cluster's id, followed by one for each component of
+    /// the path. So the text for a directory begins with the text for its parent.
     directory: String,
     /// The mount point.
     at: &'a Path,
@@ -34,9 +35,9 @@ pub struct MountedDirectory<'a> {
 impl MountedDirectory<'_> {
     /// `path` begins at the root of the tree.
     pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> MountedDirectory<'a> {
-        let steps = path.split(|byte| *byte == b'/').filter(|step| !matches!(*step, b"" | b".")).take(DEPTH_MAX);
-        let parts = [&cluster.as_bytes()[..]].into_iter().chain(steps);
-        // The top 24 bits of each hash.
+        let components = path.split(|byte| *byte == b'/').filter(|component| !matches!(*component, b"" | b"."));
+        let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.take(DEPTH_MAX));
+        // Keep the top 24 bits of each hash, as six hex digits.
         MountedDirectory { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
     }
 
@@ -64,6 +65,7 @@ impl MountedDirectory<'_> {
         ))
     }
 
+    /// Whether this directory contains the announced directory `other`, or is contained in it.
     fn overlaps(&self, other: &str) -> bool {
         self.directory.starts_with(other) || other.starts_with(&self.directory)
     }
@@ -96,8 +98,8 @@ pub fn announced_devices() -> BTreeSet<Device> {
     String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
-/// Whether process `pid` holds the socket of the mount. Its arguments would not show that it serves the mount: after a
-/// lazy unmount, several processes have the same mount point.
+/// Whether process `pid` serves the mount, which is so if it holds the mount's socket. The command line of the process
+/// would not be enough: after a lazy unmount, several processes name the same mount point.
 pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let name = format!(" @keelfs/{}/", mount.device);

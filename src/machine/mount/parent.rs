@@ -1,8 +1,9 @@
 //! How the process of a mount reports its progress to the process that has started it.
 //!
-//! mount(8) must return once the directory is usable, but a process must stay to serve it. So the process that the user
-//! has started, the *parent*, starts a second one, and waits for its reports. For example, it gets `Waiting` while no
-//! node responds, and then `Mounted`, upon which it exits.
+//! mount(8) must return once the directory is usable, but a process must stay to serve the mount. So the process that
+//! the user has started, the *parent*, starts the *serving process*, and waits for its reports. For example, the parent
+//! gets `Waiting` while no node responds, and then `Mounted`, upon which it exits. This file runs in the serving
+//! process.
 
 use crate::machine::console::raw;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -18,14 +19,16 @@ pub enum MountProgress {
     Waiting(String),
     /// Not mounted yet, for this reason. The serving process continues to try, and the parent need not wait.
     Leaving(String),
+    /// The serving process ends without a mount, for this reason.
     Failed(String),
-    /// Never sent to a node, which may be of a build that does not know it.
+    /// A warning for the user. It is never sent to a node, whose build may not know this variant.
     Warning(String),
 }
 
 /// The process that started this one, if it waits for progress reports.
 #[derive(Debug)]
 pub struct Parent {
+    /// Whether the parent still reads reports.
     waits: bool,
 }
 
@@ -45,12 +48,12 @@ impl Parent {
         if self.waits { send(&MountProgress::Warning(text)) } else { Ok(()) }
     }
 
-    /// Report that the mount is ready. From now on this process is independent.
+    /// Report that the mount is ready. This is the last report.
     pub fn mounted(&mut self) -> ExitResult {
         self.leave(&MountProgress::Mounted)
     }
 
-    /// Report that there is no mount yet, and that this process continues to try. From now on it is independent.
+    /// Report that there is no mount yet, and that this process continues to try. This is the last report.
     pub fn stop_waiting(&mut self, why: &str) -> ExitResult {
         self.leave(&MountProgress::Leaving(why.into()))
     }
@@ -58,18 +61,19 @@ impl Parent {
     /// Report why this process ends without a mount.
     pub fn failed(&self, error: &ExitError) {
         if self.waits {
-            // The error is also in the log.
+            // A failure to send does not matter, because the mount's log has the error too.
             let _ = send(&MountProgress::Failed(error.message.clone()));
         }
     }
 
-    /// Send the last report, unless that was done before.
+    /// Send the last report, and make this process independent of the parent. Later calls do nothing.
     fn leave(&mut self, progress: &MountProgress) -> ExitResult {
         if !self.waits {
             return Ok(());
         }
         self.waits = false;
-        // Until now Ctrl-C, or the end of the parent's service, was meant to end this process, too.
+        // While the parent waited, Ctrl-C or the end of the parent's service was meant to end this process too. From
+        // now on, this process must outlive the parent.
         detach_from_terminal()?;
         send(progress)
     }

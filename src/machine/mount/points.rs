@@ -1,7 +1,10 @@
 //! Mount points: what is mounted on them, how to prepare them and how to unmount.
 //!
-//! For example, before a mount at `/srv/shared`, [`prepare`] removes a dead mount that a killed process has left there.
-//! After an unmount, [`release`] can reopen the directory, which the [guard](super::guard) has *closed* to programs.
+//! For example, before a mount at `/srv/shared`, [`prepare`] removes a *dead* mount: one that a killed process has left
+//! in the kernel's table.
+//!
+//! The local directory under a mount is usually *closed*: the [guard](super::guard) has made it inaccessible, so that
+//! programs cannot write to the local disk while nothing is mounted. After an unmount, [`release`] can reopen it.
 //!
 //! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
 
@@ -26,7 +29,9 @@ const DEVICE: &str = "/dev/fuse";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
     Nothing,
+    /// A keelfs mount, alive or dead.
     Ours,
+    /// A mount of another file system.
     Foreign,
 }
 
@@ -54,8 +59,8 @@ pub fn absolute(path: &Path) -> ExitResult<PathBuf> {
     }
 }
 
-/// Make the changes of a mount with `write-behind` durable. Other mounts are not touched, because that waits for a
-/// majority. A dead mount has nothing left to send.
+/// Make the queued changes of a mount with `write-behind` durable. Other mounts queue nothing, and get no request,
+/// because a request would wait for a majority. A dead mount (ENOTCONN) has nothing left to send, and counts as synced.
 pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
@@ -88,14 +93,14 @@ pub fn prepare(path: &Path) -> ExitResult<Option<MountPoint>> {
             )));
         }
         Found::Ours => detach(path, Unmount::Lazy)?,
-        // Opening an automounter's directory would wait for the mount that is about to be made.
+        // For an automounter's directory, open(2) would wait for the very mount that is about to be made.
         Found::Nothing if is_automounted(path) => return Ok(None),
         Found::Nothing => (),
     }
     MountPoint::at(path).map(Some)
 }
 
-/// Whether this user can mount.
+/// Fails unless this user can make FUSE mounts.
 pub fn check_fuse() -> ExitResult {
     if !Path::new(DEVICE).exists() {
         return Err(ExitError::failed(
@@ -149,18 +154,19 @@ pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult 
     }
 }
 
-/// Like [`release`], but the mount first sends its last changes, unless `is_lazy`. Also fails if it has lost changes.
+/// Like [`release`], but the mount first sends its last changes, unless `is_lazy`. If that takes too long, nothing is
+/// unmounted. If the mount has lost changes (EIO), it is unmounted, and then this fails too.
 pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> ExitResult {
-    let failure = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
-    if failure == Some(libc::ETIMEDOUT) {
+    let sync_errno = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
+    if sync_errno == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
                    or risk them with --lazy. Waiting does not help if its certificate is revoked, or after `keelfs recover`";
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
 
-    // A queue marker tells the next mount what the end of this one may have lost. It is obsolete after a clean unmount
-    // of a running mount, which has locked it. But a mount that is dead, or that continues after a lazy unmount, may
-    // have losses that nobody was told of.
+    // A mount with write-behind keeps a *queue marker*: a file that tells the next mount which changes this one may
+    // have lost. A running mount holds a lock on its marker. After a clean unmount of a running mount, the marker is
+    // obsolete. The marker of a dead or lazily unmounted mount must stay: that mount may have unreported losses.
     let mut obsolete_markers = ForeignMarker::all(dir);
     obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
@@ -168,7 +174,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
         marker.remove();
     }
 
-    if failure == Some(libc::EIO) {
+    if sync_errno == Some(libc::EIO) {
         return Err(ExitError::failed(format!(
             "{} is unmounted, but had lost its last changes; its log says why",
             dir.display()
@@ -183,7 +189,7 @@ pub fn is_permanent(path: &Path) -> bool {
     is_of_fstab || mounts::of_node().is_some_and(|point| absolute(&point).is_ok_and(|point| point == path))
 }
 
-/// The directory at this path, even if a keelfs mount covers it.
+/// The local directory at this path, even if a keelfs mount covers it.
 pub fn underneath(path: &Path) -> ExitResult<MountPoint> {
     if found(path) == Found::Ours { MountPoint::beneath(path) } else { MountPoint::at(path) }
 }
@@ -200,6 +206,8 @@ pub fn reopen(path: &Path) {
 
 /// Unmount, and leave the directory as it is.
 pub fn detach(path: &Path, how: Unmount) -> ExitResult {
+    // Programs may keep the mount after a lazy unmount. To find them later, keelfs needs a record of the mount's
+    // device.
     dead_mounts::record_if_unknown(path);
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }

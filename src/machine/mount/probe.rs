@@ -13,7 +13,7 @@ use std::time::Duration;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The requests that are still waiting, by path and device. A path gets its next request only after the last one was
-/// answered. Otherwise threads would pile up in an outage.
+/// answered. Otherwise, during an outage, each request would leave one more thread waiting.
 static UNANSWERED: Mutex<BTreeSet<(PathBuf, Option<Device>)>> = Mutex::new(BTreeSet::new());
 
 /// What a request to a mount has shown.
@@ -24,9 +24,9 @@ pub enum Health {
     Dead,
     /// It did not respond in time: its process is paused, or the cluster has no majority.
     Silent,
-    /// It has lost changes that it had queued (EIO).
+    /// The mount has lost changes that write-behind had queued (EIO).
     Failed,
-    /// It responds, but shows a directory or a file that has no name any more.
+    /// The mount responds, but the directory or file at the path has been deleted from the tree.
     Deleted,
     /// The path does not lead this user to the mount.
     Unreachable,
@@ -43,11 +43,11 @@ pub fn health(path: &Path) -> Health {
     health_on(path, None)
 }
 
-/// Like [`health`], but only the file system with this device gets the request.
+/// Like [`health`]. If a device is given and the path leads to another one, the result is [`Health::Unreachable`].
 pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     let request = (path.to_owned(), device);
-    let is_first = UNANSWERED.lock().insert(request.clone());
-    if !is_first {
+    let is_only_request = UNANSWERED.lock().insert(request.clone());
+    if !is_only_request {
         return Health::Silent;
     }
     let links = within(RESPONSE_TIMEOUT, move || {
@@ -66,13 +66,15 @@ pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     }
 }
 
-/// The number of names of the file, which the kernel must get from the mount.
+/// Asks the mount for the number of hard links of the file. Fails with EXDEV if the file is not on `device`.
 fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
-    // The handle keeps the request from reaching another file system, if the path changes.
+    // Both calls below use one handle, so that they reach the same file system even if something is mounted meanwhile.
     let handle = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
-    let remembered = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
-    if device.is_some_and(|device| device != (remembered.stx_dev_major, remembered.stx_dev_minor)) {
+
+    // Check the device from the kernel's cache, without a request to the mount.
+    let cached = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    if device.is_some_and(|device| device != (cached.stx_dev_major, cached.stx_dev_minor)) {
         return Err(Errno::XDEV);
     }
     // Force a request: for some time, the kernel answers an ordinary `stat` of a dead mount from its memory.

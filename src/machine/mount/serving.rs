@@ -6,6 +6,9 @@
 //! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
 //! * A mount beside a node appears [at once](MountRequest::at_once). Programs that use it wait in the kernel until the
 //!   cluster responds, instead of finding a directory without a mount.
+//!
+//! So creating the mount in the kernel and serving it are separate steps; in between, the mount is [`Unserved`].
+//! The *parent* is the process that has started this one. The parent may wait for reports on the progress.
 
 use super::dead_mounts::{self, RECORDS};
 use super::guard::MountPoint;
@@ -30,7 +33,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
-/// The time limit of one attempt to reach the cluster. Each attempt looks up the names again.
+/// The time limit of one attempt to reach the cluster. Each attempt resolves the host names of the nodes again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before the next attempt: at first, and at most.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -43,21 +46,24 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What to mount, and for whom.
 pub struct MountRequest<'a> {
+    /// The addresses of the nodes, and the directory of the tree to mount.
     pub export: &'a Export,
-    /// The certificate directory. `None`: KEELFS_TLS decides.
+    /// The certificate directory. `None`: the environment variable KEELFS_TLS decides.
     pub keys: Option<&'a Path>,
-    /// `None`: any cluster that responds.
+    /// The id of the cluster. `None`: any cluster that responds.
     pub cluster: Option<Uuid>,
     /// The mount namespace, as for `mount -N`.
     pub namespace: Option<&'a str>,
     /// Mount before the cluster has responded.
     pub at_once: bool,
-    /// Whether the [`Parent`] waits for reports.
+    /// Whether the parent waits for reports.
     pub parent_waits: bool,
 }
 
-/// Mount at `dir`, and serve until a signal arrives or a user unmounts. With `at_once`, the directory `point` is closed
-/// to programs after the attempt to mount.
+/// Mount at `dir`, and serve until a signal arrives or a user unmounts.
+///
+/// `point` is the local directory under the mount. With `at_once`, that directory is *closed* after the attempt to
+/// mount: it becomes inaccessible, so that programs cannot write to the local disk while nothing is mounted.
 pub async fn serve(
     request: &MountRequest<'_>,
     dir: &Path,
@@ -71,7 +77,7 @@ pub async fn serve(
     let what = || format!("cannot mount at {}", dir.display());
     let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
 
-    let limits = if request.at_once { WaitLimits::none() } else { WaitLimits::of(&options.retry) };
+    let limits = if request.at_once { WaitLimits::unlimited() } else { WaitLimits::of(&options.retry) };
     let mut retries = Retries::new(dir, limits);
     let keys = tokio::select! {
         keys = wait_for_keys(request, &mut retries, &mut parent) => keys?,
@@ -83,8 +89,8 @@ pub async fn serve(
     let scope = keys.as_ref().and_then(Keys::limit);
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
-    let above = scope.map(|scope| scope.path.clone()).unwrap_or_default();
-    let whole_path = [&above[..], request.export.path.as_bytes()].concat();
+    let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
+    let whole_path = [&scope_path[..], request.export.path.as_bytes()].concat();
 
     // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
@@ -92,12 +98,12 @@ pub async fn serve(
     let restart = options.restart;
     let is_in_our_namespace = namespace.is_ours();
     let (unserved, tree) = if request.at_once {
-        let mounted = mount(dir, options, namespace).await;
-        // The directory was open until now, because users can mount only on directories that they can write to.
+        let mount_result = mount(dir, options, namespace).await;
+        // Close the directory only now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
             point.close();
         }
-        let mut unserved = mounted?;
+        let mut unserved = mount_result?;
         parent.mounted()?;
         let tree = tokio::select! {
             tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
@@ -114,16 +120,19 @@ pub async fn serve(
     };
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
 
+    // Tell other processes what this mount shows, and warn if another mount shows the same files.
     let directory = MountedDirectory::new(tree.cluster, &whole_path, mounted.path());
     let _announced = directory.announce();
     if let Some(overlap) = directory.warning() {
         parent.warn(overlap)?;
     }
+    // With `at_once`, the parent has got this report already, and the call does nothing.
     parent.mounted()?;
 
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
+    // A thread restarts the containers and services that a dead mount or a lost lock has broken.
     let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
     serve_until_end(mounted, tree.proxy, &findings, signals).await
 }
@@ -148,8 +157,10 @@ async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitR
     mounted.await.context(what)?.context(what)
 }
 
-/// Mount, and leave the [record](dead_mounts) by which the users of this mount are found if it is killed.
+/// Mount, and [record](dead_mounts) the mount's device in a file. If this process is killed, the next mount uses the
+/// record to find the programs that still hold the dead mount.
 fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
+    // A missing record deserves a warning only if the next mount would restart these programs.
     let needs_record = options.restart && rustix::process::geteuid().is_root();
     let is_in_our_namespace = namespace.is_ours();
     let unserved = Unserved::mount(dir, options, namespace)?;
@@ -160,7 +171,8 @@ fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> 
     Ok(unserved)
 }
 
-/// Report incidents until a signal arrives, the mount ends, or its cluster is replaced.
+/// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster. Meanwhile, tell the cluster
+/// of fenced programs, and of the `findings` of the thread that restarts containers and services.
 async fn serve_until_end(mounted: Mount, proxy: Proxy, findings: &Mutex<Findings>, mut signals: Signals) -> ExitResult {
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
@@ -172,8 +184,11 @@ async fn serve_until_end(mounted: Mount, proxy: Proxy, findings: &Mutex<Findings
     ended
 }
 
-/// A mount cannot move to a recovered cluster, which may lack inodes that the kernel knows. So the mount ends as if it
-/// were killed: a dead mount is mounted again, and its users are restarted. An unmount would count as a user's wish.
+/// Ends the mount after `keelfs recover` has replaced its cluster. The mount cannot move to the new cluster, which may
+/// lack inodes that the kernel knows.
+///
+/// The mount is left dead, as if its process were killed: keelfs replaces a dead mount, and restarts its users. An
+/// unmount would look like a user's decision, and nothing would mount the directory again.
 fn abandon(mounted: Mount) -> ExitError {
     let message = format!(
         "the mount at {} has ended, because `keelfs recover` has replaced its cluster; a new mount uses the new cluster",
@@ -189,7 +204,8 @@ async fn wait_for_keys(
     retries: &mut Retries<'_>,
     parent: &mut Parent,
 ) -> ExitResult<Option<Keys>> {
-    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
+    // `keelfs reload` sends SIGHUP, which ends a process that does not listen for it. The signal needs no further
+    // handling here, because each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
         match client::load_keys(request.keys) {
@@ -200,6 +216,7 @@ async fn wait_for_keys(
     }
 }
 
+/// Unmounts, and closes the session. Also fails if changes that write-behind had queued were lost.
 async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
     let path = mounted.path().to_owned();
     let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
@@ -224,20 +241,23 @@ pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOption
 struct WaitLimits {
     /// How long the process that started the mount waits for it.
     foreground: Duration,
-    /// How long mounting is tried. `None`: without limit, and after any error.
+    /// How long mounting is tried. `None`: for ever, and even after errors that are not temporary.
     total: Option<Duration>,
 }
 
 impl WaitLimits {
-    fn none() -> WaitLimits {
+    fn unlimited() -> WaitLimits {
         WaitLimits { foreground: Duration::MAX, total: None }
     }
 
     /// The limits for the mount options `bg`, `fg`, `retry=` and `_netdev`.
     fn of(retry: &Retry) -> WaitLimits {
         let (foreground, total) = match retry.background {
+            // `bg`: the parent does not wait for retries.
             Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
+            // `_netdev` alone: delay the boot briefly, and then continue in the background.
             None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
+            // `fg`, or the default: the parent waits until the last attempt.
             _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
         };
         WaitLimits { foreground, total: Some(total) }
@@ -270,7 +290,7 @@ struct Retries<'a> {
     started: Instant,
     /// The pause before the next attempt.
     delay: Duration,
-    /// The reason that was last reported.
+    /// The message of the last reported failure. Empty before the first failure.
     reported: String,
 }
 
@@ -279,13 +299,17 @@ impl Retries<'_> {
         Retries { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
     }
 
-    /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
+    /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
+    /// parent, unless the last attempt has failed for the same reason.
     fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
+        // A certificate that is not valid now may become valid when the clock is corrected. But a short wait in the
+        // foreground suggests a user at a terminal, who must learn at once that the certificate has expired.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
-        // A user who waits for the mount must learn at once that the certificate has expired.
-        let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
-        let may_wait_for_clock = is_about_clock && !(is_attended && has_expired);
+        let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);
+        let is_user_waiting = self.limits.foreground == Duration::MAX && is_short_wait;
+        let may_wait_for_clock = is_about_clock && !(is_user_waiting && has_expired);
+
         let is_temporary = may_wait_for_clock || why.exit == Exit::Unavailable;
         if let Some(total) = self.limits.total
             && (!is_temporary || self.started.elapsed() + self.delay > total)
@@ -346,8 +370,11 @@ impl Cluster<'_> {
         }
     }
 
-    /// The tree for the mount of a node, which needs no response to know its cluster and its root. That mount should be
-    /// served even without a majority: until then, programs wait in the kernel, where `timeout=` does not apply.
+    /// The tree for a mount beside a node, without any response of the cluster. `None` for other mounts.
+    ///
+    /// Such a mount is in the kernel already. While it is not served, programs wait in the kernel, where the option
+    /// `timeout=` does not apply. So it should be served even without a majority. That is possible, because the node
+    /// has named the cluster, and the inode number of the root is fixed.
     async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
@@ -361,7 +388,7 @@ impl Cluster<'_> {
         let names = self.request.export.nodes.clone();
         let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
         let found = found.context(|| format!("cannot look up {}", self.request.export.nodes))??;
-        // Nil: any cluster that responds.
+        // The default id is nil, with which `Remote` accepts any cluster that responds.
         Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
     }
 
@@ -373,7 +400,9 @@ impl Cluster<'_> {
     async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
         let remote = self.look_up().await?;
         remote.choose_cluster().await?;
-        Ok(self.find_tree(remote.pinned().await?).await?)
+        // Keep to the cluster that responds now, even if another cluster responds at these addresses later.
+        let remote = remote.pinned().await?;
+        Ok(self.find_tree(remote).await?)
     }
 
     /// Finds the directory to mount. The root needs no lookup. But if another process waits for the mount, the root is
@@ -391,6 +420,7 @@ impl Cluster<'_> {
         let find = ask::resolve(path.as_bytes());
         let found = match self.freshness {
             Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
+            // The user has chosen stale reads, for which one node is enough.
             Freshness::Nearest => client.peek(find).await,
         };
         match found {

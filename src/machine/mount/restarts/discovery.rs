@@ -1,12 +1,13 @@
-//! Finds the subjects of a mount, the containers and services that use it, and the state of each.
+//! Finds the *subjects* of a mount, the containers and services that use it, and the state of each. The mount does that
+//! in each of its periodic *checks*, to restart the subjects that a dead mount or a lost lock has broken.
 //!
-//! No single source knows them all, so there are four steps:
+//! No single source knows all subjects, so there are four steps:
 //!
-//! 1. The kernel shows the workloads that run, and which mounts they see. For example, a container is faulty if its
-//!    table of mounts has the device of a dead mount.
-//! 2. The engines say why their other containers do not run.
+//! 1. The kernel shows the *workloads*, the containers and services that have processes, and which mounts they see. For
+//!    example, a container is faulty if its table of mounts has the device of a dead mount.
+//! 2. The *engines*, Docker and Podman, say why their other containers do not run.
 //! 3. systemd says the same about units.
-//! 4. A subject that has a history, but was not found so far, is missing.
+//! 4. A subject that was not found so far, but has a *history* from earlier checks, is missing.
 //!
 //! Nothing here sends a request to a live mount.
 
@@ -29,12 +30,12 @@ use std::time::{Duration, Instant};
 
 /// How long a subject must run to count as working. After this time, Docker too counts a start as successful.
 const STABLE_TIME: Duration = Duration::from_secs(10);
-/// A successor may run on another machine, where this mount cannot see it. So its absence is reported only for so long.
+/// How long a missing container is reported. Its successor may run on another machine, where this mount cannot see it.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(60 * 60);
 /// The exit codes after an ordinary stop: those of a success, SIGINT, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
 
-/// Finds the subjects for one check. The fields are what the loop knows about its mount.
+/// Finds the subjects for one check. The fields are what the check knows about its mount.
 pub struct Discovery<'a> {
     /// The mount point, and the device of the live mount.
     pub path: &'a Path,
@@ -43,8 +44,9 @@ pub struct Discovery<'a> {
     pub devices: BTreeSet<Device>,
     /// The lines of fstab that bind a directory of this mount elsewhere.
     pub binds: &'a [FstabLine],
-    /// From when on a new container gets the live mount, as time since the boot.
-    pub repaired: Duration,
+    /// When these bind mounts showed the live mount, as time since the boot. A container that starts later gets the
+    /// live mount. `None`: they do not show it yet.
+    pub binds_back_at: Option<Duration>,
     /// The mount is new, or has just had an outage.
     pub is_settling: bool,
     /// The workloads with a process that the mount has fenced, and what each has lost.
@@ -81,6 +83,7 @@ impl Inventory {
                     inventory.engines.push(engine);
                     inventory.containers.extend(containers);
                 }
+                // The engine does not run.
                 Ok(None) => {}
                 Err(why) => inventory.failure = Some(why),
             }
@@ -90,9 +93,11 @@ impl Inventory {
 }
 
 impl Discovery<'_> {
-    /// Returns all subjects, and why some may be missing, if an engine or systemd has not answered.
+    /// Returns the subjects. If an engine or systemd has not answered, some may be lacking, and its error is returned
+    /// too.
     pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
-        // The workloads are listed first, so that the engines know each of them.
+        // List the workloads before asking the engines, so that the engines know even a container that has just
+        // started.
         let workloads = Workload::all();
         let inventory = Inventory::take();
 
@@ -121,10 +126,12 @@ impl Discovery<'_> {
         let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
         let key = self.key_of(workload, container).unwrap_or(SubjectKey::Volumes(volumes.clone()));
 
-        // A container also depends on the mount if it shares a namespace of a user of the mount, its provider.
+        // A container also depends on the mount if it shares a namespace, such as the network, of a container that uses
+        // the mount: its *provider*. When the provider restarts, the container is left behind in the old namespace.
         let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
         let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
         let has_old_namespace = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
+        // A service is a workload only if the administrator has listed it as a user of the mount.
         let may_use_mount = !volumes.is_empty() || !providers.is_empty() || workload.unit().is_some();
 
         let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
@@ -135,13 +142,15 @@ impl Discovery<'_> {
             None if workload.is_paused() => return None,
             None if self.has_deleted_volume(pid) => SubjectState::Faulty(Fault::DeletedVolume),
             None if since_boot() >= began + STABLE_TIME => SubjectState::Works,
-            // While a container starts, it still has the mounts of the host, which would pass for its volumes.
+            // While a container starts, it still has the mounts of the host, which would pass for its volumes. So a
+            // young container with unknown volumes is ignored for now.
             None if matches!(key, SubjectKey::Volumes(_)) && !self.histories.contains_key(&key) => return None,
             None => SubjectState::Young,
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
-        // Only its engine knows whether a container is exempt. So one whose engine has not answered is never ended.
+        // The owner can forbid restarts by a label, which only the engine knows. So a container whose engine has not
+        // answered is never ended.
         let is_unknown_container = container.is_none() && workload.unit().is_none();
         let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
         if is_unknown_container && lacks_answer {
@@ -162,17 +171,18 @@ impl Discovery<'_> {
         workloads::volume_inodes(pid, self.device).into_iter().any(self.is_deleted)
     }
 
-    /// The key of a running workload. `None`: only its volumes stay the same over a restart.
+    /// The key that identifies a running workload across restarts. `None`: only its volumes stay the same.
     fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<SubjectKey> {
         let is_own =
             |key: &&SubjectKey| matches!(key, SubjectKey::Container(_, id) if workload.container_id() == Some(id));
         match (container, workload.unit()) {
             (Some(container), _) => key_of_container(container),
             (None, Some(unit)) => Some(SubjectKey::Unit(unit.into())),
-            // No engine has listed the container. With `live-restore`, containers outlive Docker.
+            // No engine has listed the container. Docker may be down: with `live-restore`, its containers keep running.
             (None, None) if manager::has_systemd() && workload.is_of_docker() => {
                 Some(SubjectKey::Container(Engine::Docker, workload.container_id()?.into()))
             }
+            // An earlier check may have seen the container while its engine still answered.
             (None, None) => self.histories.keys().find(is_own).cloned(),
         }
     }
@@ -189,24 +199,28 @@ impl Discovery<'_> {
             return Some(Fault::Loss(*harm));
         }
 
-        // A volume of a directory above the mount point never shows the mount, unless the bind is recursive. So that is
-        // a fault only for a workload that is older than the mount.
-        let is_older = workload.began()? <= self.repaired;
+        let began = workload.began()?;
+        let is_older_than_mount = self.binds_back_at.is_none_or(|back_at| began <= back_at);
+        // A workload may see the local directory under the mount point, and not the mount.
         let sees_local_directory = match table.local_view(self.device) {
+            // Its volume is that local directory, or is in it.
             Some(LocalView::Inside) => true,
-            Some(LocalView::Above) => is_older,
+            // Its volume is a directory above the mount point. Such a volume never shows the mount, unless the bind is
+            // recursive. So this is a fault only if the workload may have missed the mount by starting too early.
+            Some(LocalView::Above) => is_older_than_mount,
             None => false,
         };
         let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
 
-        // Find the processes that hold a dead mount. Their files take long to read, so this needs a suspicion.
+        // Find the processes that hold a dead mount. Listing their files takes long, so do it only for a suspect.
         let is_suspect = has_wrong_volume || self.is_settling || self.histories.get(key) == Some(&History::Awaited);
         let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
-        affected.retain(|pid| search.is_hit(*pid));
+        affected.retain(|pid| search.holds_dead_mount(*pid));
 
         if !has_wrong_volume && affected.is_empty() {
             None
-        } else if !is_older {
+        } else if !is_older_than_mount {
+            // The workload has started after the mount, so another start would give it the same wrong volume.
             Some(Fault::LastingVolume)
         } else if affected.iter().any(|pid| search.has_dead_open_file(*pid)) {
             Some(Fault::Loss(Harm::DeadMount))
@@ -215,8 +229,8 @@ impl Discovery<'_> {
         }
     }
 
-    /// Whether a container uses the mount: it has a history, or it has been started with a source in the mount. The
-    /// sources matter if the last mount was of a release that kept no histories.
+    /// Whether a container uses the mount: it has a history, or it has been started with a volume whose source is in
+    /// the mount. The second test is needed because the last mount may be of a release that kept no histories.
     fn is_user(&self, container: &Container) -> bool {
         let has_history = key_of_container(container).is_some_and(|key| self.histories.contains_key(&key));
         let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
@@ -234,17 +248,20 @@ impl Discovery<'_> {
         let history = self.histories.get(&key).copied();
         let has_booted = history == Some(History::BeforeBoot);
         let state = match &*container.status {
-            // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
+            // The container runs, but is not listed as a workload: cgroup v2 is missing, or it contains a node or a
+            // mount.
             "running" | "paused" => SubjectState::Unknown,
             // A job that its restart policy repeats after each success.
             "restarting" if container.exit_code == 0 => SubjectState::Works,
             "restarting" | "stopping" | "removing" => SubjectState::Changing,
-            // The last stop may have been that of keelfs, so it does not show that the owner wants the container down.
+            // keelfs has given up starting the container. keelfs itself may have stopped it before, so an orderly exit
+            // does not show that the owner wants the container down.
             _ if history == Some(History::GivenUp) => SubjectState::Crashed,
             _ if history == Some(History::Awaited) && container.has_missed_restart => SubjectState::NotStarted,
             _ if container.may_have_lacked_volume && !container.is_stopped_by_user => SubjectState::NotStarted,
             _ if container.has_error => SubjectState::Crashed,
-            // Docker applies the restart policies at boot. Podman does not, and forgets who has stopped a container.
+            // The container ran before the boot. Docker applies the restart policies at boot, so a container that it
+            // has left down is meant to be down. Podman does not apply them, and forgets who has stopped a container.
             _ if has_booted && container.engine == Engine::Podman => SubjectState::Crashed,
             _ if has_booted => SubjectState::Stopped,
             _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => {
@@ -255,8 +272,8 @@ impl Discovery<'_> {
         Some(Subject::new(key, state, None, Some(container.clone())))
     }
 
-    /// Sets the policy of the units among the subjects, and adds the units that do not run. Such a unit replaces the
-    /// subject for any processes that it has left.
+    /// Sets the policy of the units among the subjects, and adds the units that do not run. A unit that does not run
+    /// may have left processes, and so be a running subject already. That subject is replaced.
     fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
         if !manager::has_systemd() {
             return Ok(());
@@ -265,7 +282,8 @@ impl Discovery<'_> {
         let has_any_failed = units::has_any_failed();
         for unit in units::show(&names)? {
             let key = SubjectKey::Unit(unit.name.clone());
-            // An inactive job may be started: if a unit that it requires has failed, the job has not begun.
+            // keelfs never repeats a job. But a job that stayed inactive, because a unit that it requires has failed,
+            // has not begun, and may be started.
             let is_begun_job = unit.is_unfinished_job() && unit.state != "inactive";
             let mut policy = if is_begun_job { Policy::Never } else { Policy::Restart };
             for subject in subjects.iter_mut().filter(|subject| subject.key == key) {
@@ -289,7 +307,8 @@ impl Discovery<'_> {
         Ok(())
     }
 
-    /// The units to examine: the listed ones, those of the bind mounts, and those with a history or a subject.
+    /// The units to examine: those listed in `/etc/keelfs/containers`, those of the bind mounts, and those with a
+    /// history or a subject.
     fn unit_names(&self, subjects: &[Subject]) -> ExitResult<Vec<String>> {
         let mut names = BTreeSet::from_iter(containers::units());
         for bind in self.binds {
@@ -305,13 +324,15 @@ impl Discovery<'_> {
 
     /// The state of a unit that is not a running subject. `has_any_failed`: some unit of the machine has failed.
     fn state_of_unit(&self, unit: &Unit, key: &SubjectKey, has_any_failed: bool) -> ExitResult<SubjectState> {
-        // The journal is asked only if there is a sign of a failure.
+        // `is_down_against_orders` reads the journal, so it is called only if there is a sign of a failure.
         let may_have_failed = has_any_failed || self.is_settling || self.histories.contains_key(key);
         let is_given_up = self.histories.get(key) == Some(&History::GivenUp);
         Ok(match &*unit.state {
             "activating" if unit.repeats_after_success => SubjectState::Works,
             "activating" | "deactivating" => SubjectState::Changing,
             "failed" if is_given_up => SubjectState::Failed,
+            // Neither the unit nor one that it requires is marked as failed any more, as after
+            // `systemctl reset-failed`.
             "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => SubjectState::Reset,
             "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => SubjectState::Failed,
             _ => SubjectState::Stopped,
@@ -341,7 +362,8 @@ impl Discovery<'_> {
         inventory: &Inventory,
         are_units_known: bool,
     ) -> Option<SubjectState> {
-        let is_recent = since_boot().saturating_sub(self.repaired) < SUCCESSOR_TIME;
+        let is_mount_recent =
+            self.binds_back_at.is_none_or(|back_at| since_boot().saturating_sub(back_at) < SUCCESSOR_TIME);
         match key {
             SubjectKey::Unit(_) => (!are_units_known).then_some(SubjectState::Unknown),
             SubjectKey::Container(engine, _) if !inventory.engines.contains(engine) => Some(SubjectState::Unknown),
@@ -349,8 +371,8 @@ impl Discovery<'_> {
             SubjectKey::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => {
                 Some(SubjectState::Unknown)
             }
-            // The container was deleted. If keelfs has ended it, an unknown supervisor may have done that, and should
-            // create a successor with the same name.
+            // The container was deleted. Forget it, unless keelfs has just ended it: then an unknown supervisor may
+            // have deleted it, and it counts as crashed until a successor with the same name appears.
             SubjectKey::Container(..) => {
                 let PendingStart { name, ended } = self.pending_starts.get(key)?;
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
@@ -360,9 +382,10 @@ impl Discovery<'_> {
             _ if history == History::Runs => None,
             SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
             SubjectKey::SwarmService(service) => {
-                swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(SubjectState::Crashed)
+                // Only a manager of Swarm can tell whether the service lacks tasks.
+                swarm::lacks_tasks(service).unwrap_or(is_mount_recent).then_some(SubjectState::Crashed)
             }
-            SubjectKey::Volumes(_) => is_recent.then_some(SubjectState::Crashed),
+            SubjectKey::Volumes(_) => is_mount_recent.then_some(SubjectState::Crashed),
         }
     }
 }

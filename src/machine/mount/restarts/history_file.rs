@@ -1,4 +1,5 @@
-//! Stores the histories of one mount point in a local file, for the next mount there.
+//! Stores the histories of one mount point in a local file, for the next mount there. A *history* is what a mount
+//! remembers about a container or service that uses it (a *subject*), such as that the subject was running.
 //!
 //! When a mount is killed, its containers may crash before the next mount runs. Only this file then says that they were
 //! running, and so should run again. Other releases read the file too, so its JSON must not change.
@@ -37,6 +38,7 @@ pub fn inherit(point: &Path) -> Histories {
     parse(&fs::read(file_of(point)).unwrap_or_default(), &proc::boot_id())
 }
 
+/// The histories that a new mount inherits from the bytes of the file. `boot` is the id of the present boot.
 fn parse(bytes: &[u8], boot: &str) -> Histories {
     let stored: Stored = serde_json::from_slice(bytes).unwrap_or_default();
     let has_booted = stored.boot != boot;
@@ -52,9 +54,10 @@ fn parse(bytes: &[u8], boot: &str) -> Histories {
 /// What a history of the former mount means to the new one. `None`: the subject is forgotten.
 fn inherited_history(key: &SubjectKey, history: History, has_booted: bool) -> Option<History> {
     match (key, history) {
-        // Other supervisors move their containers away from a machine that is down.
-        (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) | (_, History::Unrelated) if has_booted => None,
-        (SubjectKey::Unit(_), History::GivenUp) if has_booted => None,
+        // Supervisors such as Swarm and Kubernetes move their containers away from a machine that is down.
+        (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) if has_booted => None,
+        // A boot gives failed units a new chance, so their earlier failures no longer count.
+        (_, History::Unrelated) | (SubjectKey::Unit(_), History::GivenUp) if has_booted => None,
         (SubjectKey::Container(..), History::Runs | History::Awaited) if has_booted => Some(History::BeforeBoot),
         // What ran on the former mount must be seen to work on the new one.
         (_, History::Runs) => Some(History::Awaited),

@@ -1,11 +1,13 @@
-//! Keeps the containers and listed services of a mount running, and on the live mount.
+//! Keeps the containers and services that use a mount running, and on the live mount. A service counts only if it is
+//! listed in `/etc/keelfs/containers`.
 //!
 //! For example, the process of a mount is killed, and the node mounts again. A database container still has the dead
-//! mount as its volume, and its engine sees no reason to restart it. The new mount finds that container, kills it, and
-//! starts it again. The same happens to a container that the mount has fenced after it lost a lock. Fencing is what
-//! makes such a loss safe; this module only gets the programs working again.
+//! mount as its volume, and its engine, Docker or Podman, sees no reason to restart it. The new mount finds that
+//! container, kills it, and starts it again. The same happens to a container that the mount has fenced after it lost a
+//! lock. Fencing is what makes such a loss safe; this module only gets the programs working again.
 //!
-//! Each such container or service is a *subject*. A thread of the mount's process repeats a *check* of four steps:
+//! Each such container or service is a *subject*, and its running processes are a *workload*. A thread of the mount's
+//! process runs *the loop*, which repeats a *check* of four steps:
 //!
 //! 1. `discovery` finds the subjects, and their present states.
 //! 2. `rules` decides on an action for each, from its state and its *history*: what earlier checks have seen and done.
@@ -14,9 +16,11 @@
 //!
 //! Invariants:
 //!
-//! * No action counts as successful: a subject is reported until a later check has seen it work.
-//! * Nothing is ended before a new start can succeed: a majority must answer, and the bind mounts must be back.
-//! * Dead mounts at other paths are left to their own successors, which may have other options or no majority yet.
+//! * An action is never assumed to have worked: `keelfs status` names a subject until a later check has seen it work.
+//! * Nothing is ended before a new start can succeed. So a majority must answer, and the bind mounts must be *back*:
+//!   the lines of `/etc/fstab` that bind a directory of the mount elsewhere must show the new mount.
+//! * The loop ignores dead mounts at other paths. The next mount at such a path handles them, because it may have other
+//!   options, or no majority yet.
 
 mod discovery;
 mod history_file;
@@ -50,13 +54,18 @@ use watched::WatchedMount;
 /// The time between two checks while something changes, and otherwise.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// How long the bind mounts of `/etc/fstab` may take to return. Their watcher needs a few seconds.
+/// How long the loop waits until the bind mounts are back. `keelfs-remount.service` needs a few seconds to replace
+/// them.
 const BIND_TIMEOUT: Duration = Duration::from_secs(30);
-/// For this long after a new mount or an outage, the failure of a subject still counts as a result of that event.
+/// A mount is *settling* for this long after its start or an outage. A subject that fails in this time counts as a
+/// victim of that event.
 const SETTLING_TIME: Duration = Duration::from_secs(15);
 
-/// Run the loop for the mount that this process serves at `path`, until the result is dropped. Without the option
-/// `restart`, the loop ends nothing, and runs only for the permanent mounts of a host for containers.
+/// Start the loop for the mount that this process serves at `path`. The loop writes its problems and restarts to the
+/// returned findings, and ends when the caller drops them.
+///
+/// Without the option `restart`, the loop stops and kills nothing. It then runs only on a machine that was set up for
+/// containers, and only for a mount that is made at each boot.
 pub fn spawn(
     path: &Path,
     proxy: &Proxy,
@@ -86,7 +95,7 @@ pub fn spawn(
     findings
 }
 
-/// The loop, which runs until the mount has ended.
+/// The loop, which runs until the mount has ended and has dropped its findings.
 fn watch(mount: &WatchedMount) {
     let is_wanted = mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path));
     if !is_wanted {
@@ -97,7 +106,7 @@ fn watch(mount: &WatchedMount) {
     let mut checked = Instant::now();
     let mut cgroups = None;
     while mount.findings.strong_count() > 0 {
-        // The number changes when a container or a service starts or ends.
+        // The number of cgroups changes when a container or a service starts or ends.
         let former_cgroups = std::mem::replace(&mut cgroups, workloads::cgroup_count());
         let is_due = cgroups != former_cgroups || checked.elapsed() >= INTERVAL_MAX;
         if is_due || restarts.is_busy() || !mount.fenced().is_empty() {
@@ -111,7 +120,8 @@ fn watch(mount: &WatchedMount) {
 /// Something that `keelfs status` shows.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Problem {
-    /// The subject, if its supervisor is restarting it. [`Action::KeepReport`] keeps only such problems.
+    /// The subject, if its engine or systemd is restarting it. In a crash loop, the subject runs briefly between the
+    /// restarts. By this key, [`Action::KeepReport`] finds the problem and keeps it during that time.
     restarting: Option<SubjectKey>,
     text: String,
 }
@@ -119,8 +129,8 @@ struct Problem {
 /// What the loop remembers from one check to the next.
 struct Restarts<'a> {
     mount: &'a WatchedMount,
-    /// The history of each subject, and what was last saved of that.
     histories: Histories,
+    /// The histories as they were last written to the file.
     saved: Histories,
     /// How often the loop has started each subject since it last worked.
     starts: BTreeMap<SubjectKey, u32>,
@@ -128,16 +138,17 @@ struct Restarts<'a> {
     with_policy: BTreeSet<SubjectKey>,
     /// The problems of the last check.
     problems: BTreeSet<Problem>,
-    /// The workloads that the loop has ended, and whose processes still exist; each with that time since the boot.
-    ended: BTreeMap<Workload, Duration>,
+    /// The workloads that the loop has ended, and whose processes still exist. The value is when the loop began to end
+    /// the workload, as time since the boot.
+    ended_workloads: BTreeMap<Workload, Duration>,
     /// The containers that the loop has ended, and not yet started.
     pending_starts: BTreeMap<SubjectKey, PendingStart>,
-    /// The earlier mounts at this path whose process has ended.
-    dead: BTreeSet<Device>,
-    /// Since when the mount works. `None`: it waits for a majority.
-    available: Option<Instant>,
-    /// When the bind mounts were back, or the wait for them has ended, as time since the boot. `None`: not yet.
-    repaired: Option<Duration>,
+    /// The devices of the earlier mounts at this path whose process has ended.
+    dead_devices: BTreeSet<Device>,
+    /// When the settling time began: a majority answered, or an earlier mount died. `None`: no majority answers.
+    settling_began: Option<Instant>,
+    /// When the bind mounts were back, or the wait for them ended, as time since the boot. `None`: not yet.
+    binds_back_at: Option<Duration>,
     /// The last check has ended or started something.
     has_acted: bool,
 }
@@ -152,18 +163,18 @@ impl Restarts<'_> {
             starts: BTreeMap::new(),
             with_policy: BTreeSet::new(),
             problems: BTreeSet::new(),
-            ended: BTreeMap::new(),
+            ended_workloads: BTreeMap::new(),
             pending_starts: BTreeMap::new(),
-            dead: BTreeSet::new(),
-            available: None,
-            repaired: None,
+            dead_devices: BTreeSet::new(),
+            settling_began: None,
+            binds_back_at: None,
             has_acted: false,
         }
     }
 
     /// Whether the mount is new, or has just had an outage.
     fn is_settling(&self) -> bool {
-        self.repaired.is_none() || self.available.is_none_or(|since| since.elapsed() < SETTLING_TIME)
+        self.binds_back_at.is_none() || self.settling_began.is_none_or(|began| began.elapsed() < SETTLING_TIME)
     }
 
     /// Whether the next check should follow soon.
@@ -173,20 +184,21 @@ impl Restarts<'_> {
 
     fn check(&mut self) {
         if mounts::is_remounting() {
-            // `keelfs remount` has made sure that no container of another supervisor runs, so forget those.
+            // `keelfs remount` stops and starts the subjects itself. It has also made sure that no container runs that
+            // is known only by its volumes, such as one of Kubernetes. So forget these containers.
             self.histories.retain(|key, _| !matches!(key, SubjectKey::Volumes(_)));
             return;
         }
 
         // Wait for a majority, and note when the bind mounts are back.
-        if self.available.is_none() && !self.mount.has_majority() {
+        if self.settling_began.is_none() && !self.mount.has_majority() {
             return;
         }
-        let available = *self.available.get_or_insert_with(Instant::now);
+        let settling_began = *self.settling_began.get_or_insert_with(Instant::now);
         let binds = self.mount.binds();
         let are_binds_back = binds.iter().all(|bind| self.mount.is_mounted_at(&bind.target));
-        if are_binds_back || available.elapsed() >= BIND_TIMEOUT {
-            self.repaired.get_or_insert_with(since_boot);
+        if are_binds_back || settling_began.elapsed() >= BIND_TIMEOUT {
+            self.binds_back_at.get_or_insert_with(since_boot);
         }
 
         // Find the subjects, and decide.
@@ -197,7 +209,7 @@ impl Restarts<'_> {
             device: self.mount.device,
             devices,
             binds: &binds,
-            repaired: self.repaired.unwrap_or(Duration::MAX),
+            binds_back_at: self.binds_back_at,
             is_settling: self.is_settling(),
             fenced: self.mount.fenced(),
             is_deleted: &|ino| self.mount.is_deleted(ino, deadline),
@@ -231,16 +243,19 @@ impl Restarts<'_> {
         self.pending_starts.retain(|key, _| self.histories.get(key) == Some(&History::Ended));
     }
 
-    /// Returns the devices of all mounts that were at this path, including the live one. After a lazy unmount, an
-    /// earlier mount may end at any later time. Then the settling time begins again.
+    /// Notes which earlier mounts at this path are dead, and returns the devices of all mounts that were at this path,
+    /// including the live one. After a lazy unmount, an earlier mount may run on, and die at any later time. That can
+    /// break subjects, so the settling time then begins again.
     fn note_dead_mounts(&mut self) -> BTreeSet<Device> {
         let mut devices = dead_mounts::recorded_at(&self.mount.path);
         devices.remove(&self.mount.device);
-        let dead = &devices - &announced_devices();
-        if !dead.is_subset(&self.dead) {
-            self.available = Some(Instant::now());
+        let with_running_process = announced_devices();
+        let dead = &devices - &with_running_process;
+        let has_another_died = !dead.is_subset(&self.dead_devices);
+        if has_another_died {
+            self.settling_began = Some(Instant::now());
         }
-        self.dead = dead;
+        self.dead_devices = dead;
         devices.insert(self.mount.device);
         devices
     }
@@ -248,7 +263,8 @@ impl Restarts<'_> {
     /// Applies the rules to each subject. Returns the actions, and the new histories.
     fn decide(&self, mut subjects: Vec<Subject>, is_settling: bool) -> (Vec<(Subject, Action)>, Histories) {
         if !self.mount.is_mounted_at(&self.mount.path) {
-            // After a lazy unmount, only the programs that this mount has fenced remain its task.
+            // This mount was unmounted lazily. Its loop now handles only the subjects that the mount has fenced, and
+            // those that the loop has ended and must still start.
             subjects.retain(|subject| {
                 matches!(subject.state, SubjectState::Faulty(Fault::Loss(Harm::LostLock | Harm::LostChanges)))
                     || self.histories.get(&subject.key) == Some(&History::Ended)
@@ -263,7 +279,7 @@ impl Restarts<'_> {
                 policy: subject.policy,
                 had_policy: self.with_policy.contains(&subject.key),
                 history: self.histories.get(&subject.key).copied(),
-                may_end: subject.may_end && self.mount.restart && self.repaired.is_some(),
+                may_end: subject.may_end && self.mount.restart && self.binds_back_at.is_some(),
                 starts: self.starts.get(&subject.key).copied().unwrap_or(0),
                 is_settling,
             });
@@ -275,9 +291,12 @@ impl Restarts<'_> {
         (plan, histories)
     }
 
-    /// Returns `false` during a shutdown, a remount or an outage: a subject that ends then must be neither started nor
-    /// forgotten. This is called only when there is something to do, because a question to the cluster keeps the lease
-    /// of an idle mount alive.
+    /// Returns `false` during a shutdown, a remount or an outage. Subjects end at such times for outside reasons, so
+    /// the loop must neither start them nor forget them. If this finds an outage, it also resets the loop to wait for a
+    /// majority.
+    ///
+    /// The check calls this only when there is something to do, because each query would keep the lease of an idle
+    /// mount alive.
     fn confirm_normal_operation(&mut self) -> bool {
         if mounts::is_remounting() || manager::is_shutting_down().unwrap_or(false) {
             return false;
@@ -287,7 +306,7 @@ impl Restarts<'_> {
         }
 
         // An outage has begun. The units and containers that ran until now are expected to run after it.
-        self.available = None;
+        self.settling_began = None;
         self.starts.clear();
         for (key, history) in &mut self.histories {
             if matches!(key, SubjectKey::Unit(_) | SubjectKey::Container(..)) && *history == History::Runs {
@@ -329,10 +348,12 @@ impl Restarts<'_> {
 
     /// Stops or kills the subjects for which the plan says so, all at the same time.
     fn end_all(&mut self, plan: &[(Subject, Action)]) {
-        // A workload is ended only once, even if its processes take long to go.
-        self.ended.retain(|workload, ended| workload.began().is_some_and(|began| began <= *ended));
-        let is_new =
-            |subject: &Subject| subject.workload.as_ref().is_some_and(|workload| !self.ended.contains_key(workload));
+        // A workload is ended only once, even if its processes take long to go. But forget a workload whose processes
+        // are gone, or began after the loop ended it: these are the processes of a new start.
+        self.ended_workloads.retain(|workload, ended_at| workload.began().is_some_and(|began| began <= *ended_at));
+        let is_new = |subject: &Subject| {
+            subject.workload.as_ref().is_some_and(|workload| !self.ended_workloads.contains_key(workload))
+        };
         let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_new(subject)).collect();
 
         // Save first that these containers need a start, because this process may be killed while it ends them.
@@ -347,6 +368,7 @@ impl Restarts<'_> {
         let outcomes = engines::in_parallel(&due, |(subject, action)| subject.end(*action));
         for ((subject, action), outcome) in due.into_iter().zip(outcomes) {
             match outcome {
+                // The owner has stopped the container at the same time. Without a history, it is not started again.
                 Ok(EndOutcome::ByOwner) => {
                     self.histories.remove(&subject.key);
                 }
@@ -366,12 +388,13 @@ impl Restarts<'_> {
     /// Remembers that the loop has ended a subject. `begun` is when it began to do so, as time since the boot.
     fn note_end(&mut self, subject: &Subject, outcome: EndOutcome, begun: Duration) {
         if let Some(workload) = &subject.workload {
-            self.ended.insert(workload.clone(), begun);
+            self.ended_workloads.insert(workload.clone(), begun);
         }
         match outcome {
             EndOutcome::Restarted => {
                 self.histories.insert(subject.key.clone(), History::Awaited);
             }
+            // These jobs were aborted together with the unit, and must never be started again.
             EndOutcome::WithJobs(jobs) => {
                 self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
@@ -386,11 +409,12 @@ impl Restarts<'_> {
         }
     }
 
-    /// Starts the subjects for which the plan says so. Until the bind mounts are back, only their units are started.
+    /// Starts the subjects for which the plan says so. Until the bind mounts are back, this starts only the systemd
+    /// units of the bind mounts themselves.
     fn start_all(&mut self, plan: &[(Subject, Action)]) {
         let is_bind = |subject: &Subject| matches!(&subject.key, SubjectKey::Unit(name) if name.ends_with(".mount"));
         let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
-        let mut due: Vec<_> = planned.filter(|subject| self.repaired.is_some() || is_bind(subject)).collect();
+        let mut due: Vec<_> = planned.filter(|subject| self.binds_back_at.is_some() || is_bind(subject)).collect();
         due.sort_by_key(|subject| subject.container.as_ref().map(engines::Container::start_order));
 
         for subject in due {
@@ -405,7 +429,7 @@ impl Restarts<'_> {
         }
     }
 
-    /// Saves changed histories. After a lazy unmount, the file belongs to the next mount at this path.
+    /// Saves changed histories. After a lazy unmount nothing is saved, because the file belongs to the next mount.
     fn save(&mut self) {
         if self.histories == self.saved || !self.mount.is_mounted_at(&self.mount.path) {
             return;

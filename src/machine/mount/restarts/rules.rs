@@ -1,16 +1,21 @@
-//! Decides what to do about one subject: a container or a service. [`decide`] is a pure function of the [`Facts`].
+//! Decides what to do about one *subject*: a container or a systemd unit that uses the mount.
 //!
-//! For example, a container does not run, and its engine shows an error about its volume. If its history says that it
-//! ran on the former mount, it is started. Without a history, the error may be months old, so it is only reported.
-//! Wherever the facts leave a doubt, the rules report and change nothing.
+//! Every few seconds, a *check* finds the state of each subject, and calls [`decide`], a pure function of the
+//! [`Facts`]. The result is an action, and the subject's *history*: what the next check, or the next mount, will
+//! remember of it.
 //!
-//! A start needs the owner's wish for restarts, and evidence that the subject should run now. For a container, only a
-//! history is such evidence, because the engines keep an error for ever. For a unit, the journal of this boot is too.
+//! For example, a container does not run, and its engine, Docker or Podman, shows an error about its volume. If the
+//! history says that the container ran on the former mount, it is started. Without a history, the error may be months
+//! old, so it is only reported. Wherever the facts leave a doubt, the rules report and change nothing.
+//!
+//! keelfs starts a subject only if its owner has set a restart policy, and there is evidence that it should run now.
+//! For a container, only a history is such evidence, because the engines keep an error for ever. For a unit, a failed
+//! start in the journal of this boot is evidence too.
 
 use crate::fs::Harm;
 use serde::{Deserialize, Serialize};
 
-/// How often keelfs starts a container that does not come to work.
+/// How often keelfs starts a container that keeps failing.
 const CONTAINER_STARTS_MAX: u32 = 3;
 /// systemd repeats the start of a unit by itself, so keelfs starts a unit only once.
 const UNIT_STARTS_MAX: u32 = 1;
@@ -47,7 +52,7 @@ pub enum Fault {
     Loss(Harm),
     /// The subject has lost nothing, but sees a dead mount, or the local directory under the mount.
     Volume,
-    /// The subject has such a volume although it started after the mount. So a restart would not help.
+    /// Like `Volume`, but the subject started when the live mount was there already. So a restart would not help.
     LastingVolume,
     /// A volume was deleted or replaced. Only the owner knows when the path has the right files again.
     DeletedVolume,
@@ -58,7 +63,7 @@ pub enum Fault {
 /// Who starts a subject again after it has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// keelfs may: it is a container with a restart policy, or a unit that is not a job.
+    /// keelfs may start it: it is a container with a restart policy, or a unit that is not a job.
     Restart,
     /// Nobody: it is a container without a restart policy, or a job.
     Never,
@@ -75,13 +80,13 @@ pub enum Policy {
 pub enum History {
     /// The subject ran at the last check.
     Runs,
-    /// The subject ran when the mount failed, and has not worked since.
+    /// The subject is expected to come back: it ran when the mount failed, and has not worked since.
     Awaited,
     /// The subject ran when the machine went down.
     BeforeBoot,
     /// keelfs has ended the subject, and must start it again.
     Ended,
-    /// The subject has failed while the mount worked.
+    /// The subject has failed while the mount worked, so the failure is unrelated to the mount.
     Unrelated,
     /// The starts by keelfs have not helped. No later mount repeats them, because the owner may have replaced the
     /// subject by then.
@@ -97,7 +102,8 @@ pub struct Facts {
     pub had_policy: bool,
     /// `None`: nothing is remembered about the subject.
     pub history: Option<History>,
-    /// Whether keelfs may stop or kill the subject: not with `norestart`, nor if it is paused or exempt.
+    /// Whether keelfs may stop or kill the subject. It may not with the mount option `norestart`, nor if the subject is
+    /// paused or exempt.
     pub may_end: bool,
     /// How often keelfs has started the subject since it last worked.
     pub starts: u32,
@@ -109,7 +115,7 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// If the subject was reported as restarting, keep that report.
+    /// If `keelfs status` names the subject as restarting, keep that report. In a crash loop, a brief run ends nothing.
     KeepReport,
     /// Have `keelfs status` name the subject. The following actions do that too.
     Report,
@@ -135,9 +141,11 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
     // The subject should run, but has not been seen to work since a failure.
     let is_awaited = matches!(history, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
-    // The owner has removed the policy to keep the subject down, or no boot starts it.
+    // Without a restart policy, a subject should stay down if the owner has just removed the policy, if keelfs has
+    // given up on it, or if the machine has booted since it ran.
     let is_meant_to_stay_down =
         policy == Policy::Never && (facts.had_policy || matches!(history, Some(GivenUp | BeforeBoot)));
+    // Start the subject, unless keelfs has done so `limit` times. If it may not be started, give up and report it.
     let start_at_most = |limit, next_history| {
         let may_start = has_policy && starts < limit && history != Some(GivenUp);
         if may_start { (Action::Start, Some(next_history)) } else { (Action::Report, Some(GivenUp)) }
@@ -159,7 +167,8 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
         }
         SubjectState::Failed | SubjectState::Reset => (Action::Nothing, Some(Unrelated)),
 
-        // The subject is down in another way. It is started if keelfs has ended it, or its start has lacked the mount.
+        // The subject is down in another way. It is started only if keelfs has ended it, or if a start has failed for
+        // lack of the mount.
         _ if is_meant_to_stay_down => (Action::Nothing, None),
         _ if history == Some(Ended) && !has_policy => (Action::Report, history),
         _ if history == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
@@ -176,17 +185,21 @@ fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
         _ if !facts.may_end => Action::Report,
         (Fault::LastingVolume | Fault::DeletedVolume, _) => Action::Report,
         (Fault::Loss(_), _) => Action::Kill,
-        // A supervisor could take an orderly end for a completed job.
+        // After an orderly stop, the supervisor could take the work for completed, and create no successor.
         (_, Policy::Supervised) => Action::Kill,
-        // The subject could not be started again, and may still do useful work.
+        // After a stop, the subject would not be started again. It may still do useful work, so it keeps running.
         _ if facts.policy == Policy::Never || facts.starts >= CONTAINER_STARTS_MAX => Action::Report,
         _ => Action::Stop,
     };
     let history = match (fault, facts.policy) {
+        // A deleted volume is no failure of the mount, so the subject is not awaited.
         (Fault::DeletedVolume, _) => Some(History::Runs),
-        // After a partition, the successor usually runs on another machine, so none is awaited here.
+        // Such a loss suggests a partition. The successor then usually runs on another machine, so none is awaited
+        // here.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
+        // keelfs never starts these containers itself, so their history stays as it is.
         (_, Policy::Supervised | Policy::Disposable) => facts.history,
+        // Keep in mind that keelfs has ended the subject, and still has to start it.
         _ if facts.history == Some(History::Ended) => facts.history,
         _ => Some(History::Awaited),
     };

@@ -1,8 +1,9 @@
-//! A *subject* of the restart loop: a container or service that uses the mount. This module knows how to end it, how to
-//! start it, and what to tell its owner.
+//! A *subject* is a container or service that uses the mount, and that the mount restarts after a loss. This module
+//! knows how to end a subject, how to start it, and what to tell its owner.
 //!
 //! The way depends on who supervises the subject. systemd restarts a service. A plain container is stopped and started
-//! through its engine. A container of Swarm or Kubernetes is only killed, and its supervisor creates a successor.
+//! through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and its supervisor
+//! creates a successor.
 
 use super::rules::{Action, Fault, Policy, SubjectState};
 use crate::machine::console::shell_word;
@@ -33,10 +34,12 @@ pub struct Subject {
     /// The name for messages, such as `service backup.service`.
     pub name: String,
     pub state: SubjectState,
+    /// Who starts the subject again after it has ended.
     pub policy: Policy,
-    /// Whether the subject runs, and is neither paused nor possibly exempt.
+    /// Whether keelfs may stop or kill the subject. The subject must run, and not be paused. And it must be certain
+    /// that the owner has not made it *exempt*, with the label `keelfs.restart=false`.
     pub may_end: bool,
-    /// `None`: the subject has no processes.
+    /// The processes of the subject. `None`: it has none.
     pub workload: Option<Workload>,
     /// `None`: the subject is not a container that an engine has listed.
     pub container: Option<Container>,
@@ -79,7 +82,8 @@ impl Subject {
         Subject { key, name, state, policy, may_end, workload, container }
     }
 
-    /// Stops the subject if the action is [`Action::Stop`], and kills it otherwise.
+    /// Stops the subject if the action is [`Action::Stop`], and kills it otherwise. A unit that keelfs may not restart,
+    /// and a container of another supervisor, are always killed.
     pub fn end(&self, action: Action) -> ExitResult<EndOutcome> {
         match (&self.key, &self.container) {
             (SubjectKey::Unit(unit), _) if self.policy == Policy::Restart => return self.restart_unit(unit, action),
@@ -97,9 +101,10 @@ impl Subject {
 
     /// Has systemd restart a unit, together with the units that depend on it.
     fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<EndOutcome> {
-        // List the dependents before the kill, upon which systemd stops those that are bound to the unit. The kill
-        // matters more than they do, so an error here is returned only afterwards.
+        // When the unit is killed, systemd stops the units that are bound to it. So list the dependents before the
+        // kill. The kill must happen even if that fails, so the error is returned only afterwards.
         let dependents = abort_dependent_jobs(unit);
+        // `try-restart` restarts only units that run. After the kill the unit may be down, so it needs `restart`.
         let verb = if action == Action::Stop {
             "try-restart"
         } else {
@@ -120,12 +125,15 @@ impl Subject {
         } else {
             container.kill()?;
         }
+
+        // Docker records each stop of the container, but a kill does not count. A stop besides ours was the owner's.
         let own_stops = usize::from(is_stop);
         if container.stops_since(begun) > own_stops {
             return Ok(EndOutcome::ByOwner);
         }
 
-        // A named volume stays dead until its last user has ended. So its users start at the next check.
+        // A named volume stays on the dead mount until the last container that uses it has ended. So a container that
+        // shares a volume or a namespace with others is not started here, but by the next check.
         if container.needs_others || self.policy != Policy::Restart {
             return Ok(EndOutcome::Ended);
         }
@@ -197,7 +205,7 @@ struct Dependents {
 }
 
 /// Aborts the running jobs that depend on this unit, because systemd would pass a restart on to them, and so repeat
-/// their work. A job that a daemon needs is restarted anyway.
+/// their work. A job that a daemon requires is not aborted, but restarted like the other dependents.
 fn abort_dependent_jobs(name: &str) -> ExitResult<Dependents> {
     let mut aborted_jobs = Vec::new();
     let mut to_restart = Vec::new();

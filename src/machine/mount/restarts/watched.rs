@@ -1,7 +1,10 @@
 //! The restart loop's access to its mount.
 //!
-//! The loop runs in a thread of its own, because it waits for engines and systemd. From there it asks the mount's proxy
-//! about the cluster, and leaves its [`Findings`] for the task that reports them to the cluster.
+//! The *restart loop* restarts the containers and services that a dead mount or a lost lock has broken. It calls each
+//! of them a *subject*, and the running processes of a subject a *workload*.
+//!
+//! The loop runs in a thread of its own, because it waits for Docker, Podman and systemd. From there it asks the
+//! mount's proxy about the cluster, and leaves its [`Findings`] for the task that reports them to the cluster.
 
 use super::rules::{Action, Fault, SubjectState};
 use super::subject::Subject;
@@ -27,7 +30,7 @@ use tokio::runtime::Handle;
 pub struct Findings {
     /// The present problems. Each text says what is wrong, and after a semicolon what to do.
     pub problems: Vec<String>,
-    /// The subjects that the loop has ended for a restart. The reader removes them.
+    /// The subjects that the loop has ended for a restart. The reporting task empties this list.
     pub restarted: Vec<HitProgram>,
 }
 
@@ -39,6 +42,7 @@ pub struct WatchedMount {
     pub restart: bool,
     pub proxy: Proxy,
     pub runtime: Handle,
+    /// Knows the programs that the mount has fenced.
     pub fences: Fences,
     /// The findings are dropped when the mount has ended, which ends the loop.
     pub findings: Weak<Mutex<Findings>>,
@@ -58,7 +62,7 @@ impl WatchedMount {
             let answer = tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await;
             matches!(answer, Ok(Ok(_)))
         };
-        // The query runs in a task, because the runtime may end meanwhile.
+        // The runtime may shut down during the query. A spawned task is then cancelled, which counts as no answer.
         self.runtime.block_on(self.runtime.spawn(answers)).unwrap_or(false)
     }
 
@@ -70,8 +74,8 @@ impl WatchedMount {
             other => matches!(other, Err(Failure::Refused(Refusal::NoSuchInode))),
         };
         let query = Query::Attributes { ino };
-        // The first query neither recalls a delegation nor keeps a lease alive. But it may miss a new directory, so a
-        // second one must confirm a deletion.
+        // Ask cheaply first: a peek reads the nearest node, and neither recalls a delegation nor keeps a lease alive.
+        // But a peek may miss a new directory, so a linearizable query must confirm a deletion.
         let answer = async move {
             is_gone(proxy.sibling().peek(query.clone(), deadline).await) && is_gone(proxy.query(query, deadline).await)
         };
