@@ -14,7 +14,8 @@ pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -
     outcome(remote.change_members(change).await, what)
 }
 
-/// Turns the result of [`Remote::change_members`] into the id of the node concerned, or an error for the user.
+/// Turns the result of [`Remote::change_members`] into the id of the node concerned, or an error for the user. In
+/// `changed`, the outer error is a failure of the request, and the inner one is the leader's reason for refusing.
 pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> ExitResult<NodeId> {
     let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
     match changed {
@@ -31,13 +32,15 @@ pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &s
             "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
         ))),
         Err(failure) => {
+            // `ExitError::call` takes the action and its object separately: `remove node` and `3`.
             let (action, object) = what.rsplit_once(' ').unwrap_or((what, ""));
             Err(ExitError::call(action, object, &failure))
         }
     }
 }
 
-/// The member that a user means: by its id, its host, or else its label. Whether an id is a member is not checked.
+/// The member that a user means by `name`: a node id, a host, or else the label that the member got when it joined.
+/// `roster` is the list of the members. A node id is returned without a check that it belongs to a member.
 pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
     if let Ok(node) = name.parse() {
         return Ok(node);

@@ -6,7 +6,7 @@
 //! 2. It asks the leader to add a member, and gets the id of the new node.
 //! 3. It creates the data directory, with that id and the addresses of the members.
 //!
-//! The checks come before step 2, because a member that can never start would have to be removed again.
+//! The check comes first, because a member that can never start would have to be removed again.
 
 use super::changes::{change_members, no_member, outcome};
 use crate::fs::Refusal;
@@ -24,18 +24,21 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// The advice for an address that members can reach only while the node runs. See [`check_address`].
+/// The advice if the members can reach the address only while the node runs, so that step 1 cannot succeed: reserve a
+/// node id with `keelfs member add`, and join with that id.
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.
 #[derive(Clone, Copy)]
 pub struct NewRole {
+    /// The role that the node gets once it has caught up.
     pub becomes: TargetRole,
     /// `None`: the kind of the replaced node, or else a data node. Leaders of earlier releases accept only `None`.
     pub kind: Option<NodeKind>,
 }
 
-/// Add a member with the label `name`, and initialise the data directory `data` for it. `what` is for errors.
+/// Add a member with the label `name`, and initialise the data directory `data` for it. `what` names the action in
+/// errors, as in `join as keel4:7700`.
 pub async fn new_node(
     remote: &Remote,
     data: &Path,
@@ -65,7 +68,8 @@ pub async fn add_member(
     NewRole { becomes, kind }: NewRole,
     what: &str,
 ) -> ExitResult<NodeId> {
-    // Use the oldest request that can express the change, so that leaders of earlier releases accept it.
+    // Use the oldest request that can express the change, so that leaders of earlier releases accept it. `Add` takes
+    // only an IP address, `AddNamed` also a host name, and `AddAs` also the kind of the node.
     if let Some(kind) = kind {
         let change = MemberChange::AddAs { place: node_address.clone(), name, becomes, kind };
         return change_members(remote, change, what).await;
@@ -78,7 +82,7 @@ pub async fn add_member(
 
     remote.check_access().await?;
     match remote.change_members(add_by_name).await {
-        // Nodes of an earlier release do not accept host names.
+        // Nodes of an earlier release do not accept host names, so give them the IP address.
         Err(Failure::Refused(Refusal::Unsupported)) => {
             let address =
                 node_address.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
@@ -89,7 +93,8 @@ pub async fn add_member(
 }
 
 /// Check the address of a new node, which need not be an address of this machine: the data directory may be prepared
-/// here for another machine, where nothing listens yet. `replaced` is a member that is not asked.
+/// here for another machine, where nothing listens yet. `replaced` is the member that the new node will replace, and is
+/// left out of the test.
 pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> ExitResult {
     let ip = node_address.looked_up().await.ok().map(|address| address.ip());
     let is_group_address = ip.is_some_and(|ip| ip.is_multicast() || ip == Ipv4Addr::BROADCAST);
@@ -98,12 +103,13 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
             "no node can listen at {node_address}: give the address of its machine, and a port"
         )));
     }
+    // A socket can be bound only to an address of this machine.
     let is_of_this_machine = ip.is_some_and(|ip| UdpSocket::bind((ip, 0)).is_ok());
     if is_of_this_machine {
         return check_address(remote, node_address, replaced, RESERVE_FIRST).await;
     }
 
-    // Listen anyway: with network address translation, the members reach this machine at that address.
+    // Try to listen anyway: with network address translation, the members may reach this machine at that address.
     let token = Uuid::new_v4();
     let _listening = answer_at(node_address, token).await;
     let Reachability { failed, asked } = test_reachability(remote, node_address, replaced, token).await?;
@@ -111,7 +117,8 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
         return Ok(());
     }
 
-    // Only a failure that would also occur once the node runs shows that the address is wrong.
+    // Nothing may listen on the other machine yet, so failures are expected. A failure is *hopeless* if it would also
+    // occur once the node runs: the name does not resolve, or another program has the port.
     let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
     let hopeless = failed.iter().filter(|failure| is_hopeless(failure)).count();
     if hopeless * 2 >= asked {
@@ -132,7 +139,8 @@ struct Reachability {
     asked: usize,
 }
 
-/// Have each member but `replaced` connect to this address, where it must get `token`.
+/// Have each member but `replaced` connect to this address. The caller listens there and sends the random `token`, by
+/// which a member knows that it has reached the right process.
 async fn test_reachability(
     remote: &Remote,
     node_address: &NodeAddress,
@@ -142,19 +150,20 @@ async fn test_reachability(
     let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
     let attempts =
         members.map(async |(node, address)| Some((node, remote.reaches(address, node_address, token).await?)));
+    // Leave out the members that give no result: they do not answer, or run a release without this test.
     let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
     let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
     Ok(Reachability { failed: failed.collect(), asked: results.len() })
 }
 
 /// Check that the members can connect to the new node: this process listens at its address, and each member tries to
-/// connect. Fails if at least half of them cannot. `otherwise`: the advice if they can connect only while the node
-/// runs.
+/// connect. Fails if at least half of them cannot. The error then ends with `advice`, which says what to use if the
+/// members can connect only while the node runs.
 pub async fn check_address(
     remote: &Remote,
     node_address: &NodeAddress,
     replaced: Option<NodeId>,
-    otherwise: &str,
+    advice: &str,
 ) -> ExitResult {
     let token = Uuid::new_v4();
     let _listening = answer_at(node_address, token).await.map_err(|why| {
@@ -174,7 +183,7 @@ pub async fn check_address(
     }
     Err(ExitError::failed(format!(
         "{why}. Give the address that other machines use for this one. If they can reach it only once the node runs, use \
-         {otherwise}"
+         {advice}"
     )))
 }
 
@@ -182,7 +191,8 @@ pub async fn check_address(
 pub async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> ExitResult {
     let roster = remote.roster().await?;
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
-    if entry.incarnation.is_some() {
+    let has_started_before = entry.incarnation.is_some();
+    if has_started_before {
         return Err(ExitError::failed(format!(
             "cannot join as node {node}: it has started before, so its data is elsewhere or lost; replace it with a new node: \
              see `keelfs member replace --help`"

@@ -1,7 +1,7 @@
 //! The node of this machine: how it becomes a member, and how it runs as a service.
 //!
-//! The node itself, `crate::node`, only needs a data directory and options. The steps around it are here: [`join`]
-//! creates the data directory of a new member, for which it asks the leader through [`changes`]. [`serve`] loads the
+//! The node itself, `crate::node`, only needs a data directory and options. The steps around it are here. [`join`]
+//! has the leader add a member, through [`changes`], and creates the data directory of that member. [`serve`] loads the
 //! certificate, starts the mount and the node, and reports to systemd.
 
 pub mod changes;

@@ -1,7 +1,8 @@
 //! Runs a node as a service: with its certificate, its mount, and reports to the service manager.
 //!
-//! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and
-//! the mount, if there is one, works. Services that are started after it need not wait any more.
+//! A service manager such as systemd is told that the node is ready only when the tree is usable: a majority answers
+//! through this node, and the mount, if there is one, works. So the services that start after the node can use the tree
+//! at once.
 
 use crate::fs::Query;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
@@ -25,15 +26,16 @@ use tokio::time::{sleep, timeout};
 /// How long the start of the mount's process may delay the node: its directory may be on a disk that does not respond.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long one question whether the tree is usable may take.
+/// The time limit of one query that tests whether a majority answers.
 const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay until the next question.
+/// The delay between two tests of the majority, or of the mount.
 const USABLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a certificate is tried again while the clock says that it is not valid.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the node until it has ended. Its mount continues. `options.keys` is loaded from the directory `keys`.
+/// Runs the node until it has ended. The mount is a separate process, and continues. `keys` is the certificate
+/// directory, from which this sets `options.keys`. `rewriting` says when the node defragments files.
 pub fn run_node(
     mut options: NodeOptions,
     keys: Option<&Path>,
@@ -43,7 +45,8 @@ pub fn run_node(
     let data = options.data.clone();
     let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {
-        // The tasks in this set end when the node runs.
+        // While the process waits for a valid certificate, a task in this set ends the process upon a signal. The set
+        // is dropped, which cancels the task, once the node runs and handles signals itself.
         let mut until_running = JoinSet::new();
         if let Some(directory) = keys {
             options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
@@ -51,6 +54,7 @@ pub fn run_node(
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
 
+        // Lock the data directory and bind the ports, but do not start the node yet.
         let claim = Claim::new(options).await?.with_rewriting(rewriting);
         claim.lock_until_exit();
         if let Some(mount) = mount {
@@ -74,6 +78,7 @@ pub fn run_node(
         // before it is ready for a failed one.
         notify::ready();
     }
+    // The directory under the mount is inaccessible to programs. A removed node makes it accessible again.
     if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
@@ -82,8 +87,9 @@ pub fn run_node(
 
 /// Load the certificate, as soon as it is valid by this machine's clock.
 ///
-/// An expired certificate cannot be told from a clock that is far ahead. systemd would never start a failed node again,
-/// so under systemd the node waits for either to be corrected. Any other caller gets that error at once.
+/// A certificate that is not valid yet is always waited for. An expired certificate cannot be told from a clock that is
+/// far ahead. systemd would never start a failed node again, so under systemd the node waits until the certificate or
+/// the clock is corrected. Without systemd, an expired certificate is an error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
     let is_worth_waiting = |why| notify::is_wanted() || why != DateError::Expired;
     let mut why = match Keys::load(directory) {
@@ -98,7 +104,8 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
         signals.next().await;
         std::process::exit(Exit::Done as i32)
     });
-    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
+    // `keelfs reload` sends SIGHUP, which ends a process that does not listen for it. The signal needs no further
+    // handling here, because each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
 
     let mut reported = None;
@@ -118,8 +125,8 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
     }
 }
 
-/// Reload the certificate on each SIGHUP. The service manager is told of a reload only once the node is ready, because
-/// it takes the end of a reload for readiness.
+/// Reload the certificate on each SIGHUP. The end of a reload is reported to the service manager by the same message
+/// as readiness. So reloads are reported only once the node is ready.
 fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult {
     let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     tokio::spawn(async move {
@@ -128,10 +135,12 @@ fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult
             if is_ready {
                 notify::reloading();
             }
-            match keys::reload_or_explain(keys.clone()).await {
-                Some(why) if is_ready => notify::ready_despite(&why),
-                None if is_ready => notify::ready(),
-                _ => {}
+            let error = keys::reload_or_explain(keys.clone()).await;
+            if is_ready {
+                match error {
+                    Some(why) => notify::ready_despite(&why),
+                    None => notify::ready(),
+                }
             }
         }
     });
