@@ -3,14 +3,16 @@
 //! These processes are detached from the terminal, and outlive the subcommand that has started them. So a later
 //! subcommand, such as `keelfs cluster stop`, must find them again. It searches `/proc` for their command lines.
 //!
-//! Decision: pid files are written only for users, and never read, because another process may have the number by now.
-//! A node's process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that
-//! runs `keelfs mount` for this cluster at that path. The name of the program file does not matter. Signals are sent
-//! through a pidfd that was opened before the process was checked, so they cannot reach a later process with the same
-//! number. A sandbox may have no pidfds; there, signals are sent by number.
+//! A node's process is the one that runs `keelfs serve --data` on its directory. A mount's process is the one that runs
+//! `keelfs mount` for its cluster at its path. The program must be named `keelfs…`, or be the same file as this
+//! program.
+//!
+//! A pid may belong to another process by the time it is used. So pid files are written only for users, and never read.
+//! And signals are sent through a pidfd that was opened before the process was checked, so that they cannot reach a
+//! later process with the same pid. A sandbox may have no pidfds; there, signals are sent by pid.
 //!
 //! In another mount namespace (a container), the same path may lead to another directory. So data directories are
-//! compared by device and inode, and paths only with processes in our mount namespace.
+//! compared by device and inode. Paths are compared only if the other process is in our mount namespace.
 
 use crate::client::KEYS_VARIABLE;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -42,7 +44,7 @@ pub enum Service {
     Node(PathBuf),
     /// The mount of this cluster at this path.
     Mount { path: PathBuf, cluster: Uuid },
-    /// Any node in our mount namespace, also one whose settings name its data directory.
+    /// Any node in our mount namespace, even one that takes its data directory from a settings file.
     AnyNode,
     /// Any mount in our mount namespace, whoever has started it.
     AnyMount,
@@ -52,7 +54,7 @@ pub enum Service {
 #[derive(Debug)]
 pub struct Daemon {
     pub pid: u32,
-    /// `None`: the kernel has refused a pidfd.
+    /// The pidfd of the process. `None`: the kernel has refused to open one.
     handle: Option<OwnedFd>,
 }
 
@@ -115,14 +117,15 @@ impl Daemon {
         }
     }
 
-    /// The argument that follows this one on the command line of the process.
+    /// The value of the option `name` on the command line of the process: the argument that follows `name`.
     pub fn option(&self, name: &str) -> Option<OsString> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
         let mut from_name = line.split(|byte| *byte == 0).skip_while(|arg| *arg != name.as_bytes());
         from_name.nth(1).map(|arg| OsStr::from_bytes(arg).to_owned())
     }
 
-    /// The directory of a mount that a node, mount(8) or `--background` has started.
+    /// The mount point of a mount's process. Known only for the command line `keelfs mount --own-session NODES DIR`,
+    /// which a node, mount(8) and `--background` use.
     pub fn mount_point(&self) -> Option<PathBuf> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
         match line.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
@@ -131,10 +134,11 @@ impl Daemon {
         }
     }
 
-    /// Whether another program has replaced the file that the process runs, as in an upgrade.
+    /// Whether the file that the process runs has been replaced by one with other contents, as in an upgrade.
     pub fn is_outdated(&self) -> bool {
         let running = format!("/proc/{}/exe", self.pid);
         let path = fs::read_link(&running).unwrap_or_default();
+        // The kernel appends this suffix when the file has lost its name. The link still leads to the old contents.
         let Some(installed) = path.to_str().and_then(|path| path.strip_suffix(" (deleted)")) else { return false };
         Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
     }
@@ -149,20 +153,21 @@ impl Daemon {
     /// are closed. The command line is no guide: it vanishes while the process still has its port and data directory.
     fn runs(&self) -> bool {
         let Some(handle) = &self.handle else {
+            // Without a pidfd, read the status. A process is a zombie as soon as its main thread has exited.
             let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return false };
             let is_zombie = proc::field(&status, "State:") == Some("Z (zombie)");
             let has_other_threads = proc::field(&status, "Threads:") != Some("1");
             return !is_zombie || has_other_threads;
         };
-        let ready = poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&Timespec::default()));
-        ready != Ok(1)
+        let readable_count = poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&Timespec::default()));
+        readable_count != Ok(1)
     }
 }
 
 /// Whether process `pid` provides this service.
 fn serves(pid: u32, service: &Service) -> bool {
-    // Check the program before the arguments. Reading the arguments waits while the process maps or unmaps memory, and
-    // that may never end if it involves a file on a mount that hangs.
+    // Read the command line only of keelfs processes. The read waits while the process maps or unmaps memory, and an
+    // unrelated process may do that for ever, if it maps a file on a mount that hangs.
     if !is_named_keelfs(pid) && !runs_program(pid, Path::new("/proc/self/exe")) {
         return false;
     }
@@ -180,7 +185,7 @@ fn serves(pid: u32, service: &Service) -> bool {
     }
 }
 
-/// Whether the path `named` of this process leads to the directory `data`. Either path may contain links.
+/// Whether `named`, a path as process `pid` sees it, leads to our directory `data`. Either path may contain symlinks.
 fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
     let identity = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
     match (seen_by(pid, named).map(identity), stat(data).map(identity)) {
@@ -209,8 +214,9 @@ fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
     fstat(openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
 }
 
-/// Whether the process is in our mount namespace. For processes of other users this is assumed: only root can look it
-/// up, and only root could signal them.
+/// Whether the process is in our mount namespace. Only root may look up the namespace of another user's process.
+/// Without that right, the answer is yes. A mistake is harmless, because only root could send a signal to such a
+/// process.
 fn sees_our_mounts(pid: u32) -> bool {
     let theirs = match fs::read_link(format!("/proc/{pid}/ns/mnt")) {
         Err(why) if why.kind() == std::io::ErrorKind::PermissionDenied => return true,
@@ -277,7 +283,7 @@ impl Detached<'_> {
         }
         command
             .args(&self.argv)
-            // The child's arguments name its certificate directory.
+            // The child's arguments name its certificate directory, so it must not inherit one from the environment.
             .env_remove(KEYS_VARIABLE)
             .current_dir("/")
             .stdin(Stdio::null())
@@ -308,7 +314,8 @@ pub fn detach_from_terminal() -> ExitResult {
     }
 }
 
-/// The last lines of a log, starting at byte `from`, indented for an error message.
+/// The last lines of a log after byte `from`, indented for an error message. If the file has become shorter than
+/// `from`, the whole file counts.
 pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
     let Ok(bytes) = fs::read(log) else { return String::new() };
     let fresh = bytes.get(from as usize..).unwrap_or(&bytes);

@@ -1,8 +1,8 @@
 //! Processes on this machine: how children are started and ended, and where a process logs.
 //!
-//! There are two kinds of children. [`children`] handles other processes of keelfs, such as the mount that a node
-//! starts, which keep running. [`programs`] runs tools such as `systemctl`, and waits for their output. The remaining
-//! modules set up this process itself: its runtime, its log, and its protection from the OOM killer.
+//! There are two kinds of children. [`children`] handles long-running processes of keelfs, such as the mount that a
+//! node starts. [`programs`] runs tools such as `systemctl`, and waits for their output. The remaining modules set up
+//! this process itself: its runtime, its log, and its protection from the OOM killer.
 
 pub mod children;
 pub mod oom;
@@ -15,7 +15,8 @@ use rustix::fs::Mode;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
-/// The umask of this process. umask(2) reads the mask only by setting another one, so this does that only once.
+/// The umask of this process. umask(2) can read the mask only by setting another one for a moment, which would affect
+/// other threads. So the mask is read only once.
 pub fn umask() -> u32 {
     static MASK: LazyLock<u32> = LazyLock::new(|| {
         let mask = rustix::process::umask(Mode::from_raw_mode(0o077));

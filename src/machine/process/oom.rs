@@ -7,14 +7,16 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 const ADJUSTMENT: &str = "/proc/self/oom_score_adj";
-/// The value that the system's D-Bus has. At -1000, a cgroup that contains only the mount would hang at its limit.
+/// The same adjustment that the system's D-Bus has. -1000 would forbid the kill altogether, and a cgroup that contains
+/// only the mount would then hang at its memory limit.
 const PROTECTED: i32 = -900;
-/// Without CAP_SYS_RESOURCE, a process can at most undo a raise that it has inherited.
+/// The default adjustment. Without CAP_SYS_RESOURCE, a process can at most return to it from a higher, inherited one.
 const NEUTRAL: i32 = 0;
 
 /// Lower the OOM score of this process as far as it may.
 pub fn protect() {
     let inherited = fs::read_to_string(ADJUSTMENT).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(NEUTRAL);
+    // Take two steps, so that the first one still has an effect if the kernel refuses the second.
     for adjustment in [NEUTRAL, PROTECTED] {
         if adjustment < inherited {
             // Ordinary users and most containers get a refusal, and can do nothing about it.

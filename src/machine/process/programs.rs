@@ -10,23 +10,25 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a program may take to answer a question. systemd allows itself 25 seconds.
+/// The time limit for a program that only prints information. systemd allows itself 25 seconds for an answer.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where programs are searched without the variable `PATH`, which mount(8) does not give to its helpers.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
+/// How long a program may take to end after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Runs a program, and returns its standard output, trimmed. Fails if the program fails, or has not ended within the
-/// limit. Ctrl-C does not reach the program, so that the caller decides what an interruption means.
+/// limit. The program gets its own process group, so Ctrl-C reaches only the caller, which decides what it means.
 pub fn run(command: &mut Command, limit: Duration) -> ExitResult<String> {
     let (output, failure) = output(command, limit)?;
     failure.map_or(Ok(output), Err)
 }
 
-/// Like [`run`], but if the program exits with an error, this returns its output together with that error.
+/// Like [`run`], but if the program exits with an error, this returns `Ok` with its output and that error. `Err` means
+/// that the program could not be run, or has not ended in time.
 pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Option<ExitError>)> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
@@ -42,8 +44,9 @@ pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Opt
     let mut child = command.spawn().context(what)?;
     match wait(&mut child, limit).context(what)? {
         Some(status) => {
-            let failure = ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?));
-            Ok((text_of(output).context(what)?, (!status.success()).then_some(failure)))
+            let error_if_failed = ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?));
+            let failure = if status.success() { None } else { Some(error_if_failed) };
+            Ok((text_of(output).context(what)?, failure))
         }
         None => {
             child.kill().context(what)?;
@@ -62,7 +65,8 @@ pub fn search_path() -> OsString {
     std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into())
 }
 
-/// A file that takes a program's output. A pipe would not do: a daemon that the program leaves behind keeps it open.
+/// A file in memory for a program's output. With a pipe, the caller would wait for the end of the output for ever if
+/// the program left a daemon behind that keeps the pipe open.
 fn memory_file() -> io::Result<File> {
     Ok(memfd_create("output", MemfdFlags::CLOEXEC)?.into())
 }

@@ -1,9 +1,10 @@
 //! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a
 //! limited size.
 //!
-//! Two processes take part. The one that the user has started [chooses](Log::choose) the log, and makes it the standard
-//! error of the serving process. For syslog and for a file of limited size, that is not enough. So the serving process
-//! then also gets the argument `--log-to`, from which it makes a [`LogWriter`].
+//! Two processes take part. The process that the user has started [chooses](Log::choose) the log, and makes it the
+//! standard error of the process that serves the mount. But standard error can neither reach syslog nor limit the size
+//! of a file. In these two cases, the serving process also gets the argument `--log-to`, and writes its lines through a
+//! [`LogWriter`].
 
 use crate::machine::console::{is_journal, warn};
 use crate::machine::error::{Context, ExitResult};
@@ -36,6 +37,7 @@ const NAME_BYTES_MAX: usize = 200;
 pub enum Log {
     /// The standard error of this process, which already goes to the journal.
     Inherited,
+    /// A new connection to the journal.
     Journal(UnixStream),
     Syslog,
     /// A file that the user has chosen. Its size is not limited.
@@ -60,8 +62,10 @@ impl Log {
         if UnixDatagram::unbound().and_then(|socket| socket.connect(SYSLOG)).is_ok() {
             return Ok(Log::Syslog);
         }
+
         let path = directory().join(file_name(dir));
-        match path.parent().map_or(Ok(()), make_directory).and_then(|()| open(&path)) {
+        let created = path.parent().map_or(Ok(()), make_directory).and_then(|()| open(&path));
+        match created {
             Ok(_) => Ok(Log::Own(path)),
             // A mount without a log is better than no mount.
             Err(why) => {
@@ -76,7 +80,7 @@ impl Log {
         }
     }
 
-    /// The argument of `--log-to` for the serving process.
+    /// The argument of `--log-to` for the serving process. `None`: its standard error is enough.
     pub fn argument(&self) -> Option<OsString> {
         match self {
             Log::Syslog => Some(SYSLOG_ARGUMENT.into()),
@@ -92,6 +96,7 @@ impl Log {
             Log::Inherited => Ok(command),
             Log::Syslog => Ok(command.stderr(Stdio::null())),
             Log::Journal(stream) => {
+                // By this variable, a process recognizes that its standard error is the journal: see systemd.exec(5).
                 let id = fstat(stream).context(what)?;
                 command.env("JOURNAL_STREAM", format!("{}:{}", id.st_dev, id.st_ino));
                 Ok(command.stderr(OwnedFd::from(stream.try_clone().context(what)?)))
@@ -119,8 +124,8 @@ impl fmt::Display for Log {
 fn journal() -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(JOURNAL)?;
     shutdown(&stream, Shutdown::Read)?;
-    // Identifier, unit, default priority, whether lines may have a priority; do not forward to syslog, kernel log or
-    // console.
+    // The header has one line for each of these: the identifier, the unit (none), the default priority, whether lines
+    // may have a priority (yes), and whether to forward to syslog, the kernel's log and the console (no).
     stream.write_all(b"keelfs\n\n6\n1\n0\n0\n0\n")?;
     Ok(stream)
 }
@@ -142,7 +147,8 @@ fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`.
+/// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`. A name that is too long is cut,
+/// and gets a hash of the whole path.
 fn file_name(dir: &Path) -> String {
     let path = dir.as_os_str().as_bytes();
     let encode = |byte: &u8| match byte {
@@ -228,8 +234,8 @@ fn to_syslog(line: &[u8]) {
     }
 }
 
-/// Keep only the second half of a file that has reached its maximum size. Other processes that have it open continue at
-/// its end.
+/// Keep only the second half of a file that has reached its maximum size. The file is rewritten in place, so that other
+/// processes that have it open for appending continue at its new end.
 fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
     if file.metadata()?.len() < bytes_max {
         return Ok(());
@@ -237,6 +243,7 @@ fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
     file.seek(SeekFrom::End(-((bytes_max / 2) as i64)))?;
     let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
+    // The cut has probably split a line, so begin with the next whole one.
     let first_line = tail.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     file.set_len(0)?;
     file.write_all(&tail[first_line..])

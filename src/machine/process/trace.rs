@@ -1,9 +1,9 @@
 //! Logging of the process, by default to standard error.
 //!
-//! Users filter the log by the *parts* of the program, as in `KEELFS_LOG=keelfs::raft=debug`. But `tracing` knows an
-//! event by its *target*, the path of its module, and that is `keelfs_raft::…`, because the part is a separate crate.
-//! Filters of earlier releases must keep working. So this module translates filters from parts to targets, and log
-//! lines from targets back to parts.
+//! Users filter the log by the *parts* of the program, as in `KEELFS_LOG=keelfs::raft=debug`. In earlier releases,
+//! these names were the paths of modules, and their filters must keep working. But `tracing` knows an event by its
+//! *target*, the present path of its module, such as `keelfs_raft::…`, because that part is a separate crate now. So
+//! this module translates filters from parts to targets, and log lines from targets back to parts.
 
 use super::system_log::LogWriter;
 use crate::fuse::log_of_killed_caller;
@@ -22,7 +22,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 const LOG_VARIABLE: &str = "KEELFS_LOG";
-/// Pairs of a part, as filters and log lines name it, and a target that belongs to the part.
+/// Pairs of a part, as filters and log lines name it, and a target that belongs to the part. If a target belongs to
+/// several parts, log lines show the first one.
 const PARTS: [(&str, &str); 10] = [
     ("keelfs::cli", "keelfs::machine"),
     ("keelfs::telemetry", "keelfs_base::telemetry"),
@@ -36,15 +37,18 @@ const PARTS: [(&str, &str); 10] = [
     ("keelfs::fuse", "keelfs_fuse"),
 ];
 
-/// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`. With
-/// `must_not_wait`, another thread writes the lines. Only that thread uses `writer`.
+/// Start logging, with the filter in `KEELFS_LOG` or else `default`.
+///
+/// With `must_not_wait`, a background thread writes the lines, to `writer` or else to standard error. Without it, each
+/// line goes directly to standard error, and nothing is written to `writer`.
 pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
-    let wanted = by_crate(std::env::var(LOG_VARIABLE).unwrap_or_default());
+    let wanted = with_targets(std::env::var(LOG_VARIABLE).unwrap_or_default());
     let (filter, filter_error) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
         Ok(filter) => (filter, None),
         Err(why) => (EnvFilter::new(default), Some(why)),
     };
 
+    // The journal and syslog take the priority from the start of each line.
     let needs_priorities = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
     if must_not_wait {
         write_in_background(writer);
@@ -76,7 +80,7 @@ fn write_in_background(writer: Option<LogWriter>) {
 }
 
 /// Translates a filter: repeats each directive that names a part for all targets of that part.
-fn by_crate(filter: String) -> String {
+fn with_targets(filter: String) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
         directives.push(directive.to_owned());
@@ -143,7 +147,8 @@ struct KilledCallers;
 
 impl<S: Subscriber> Layer<S> for KilledCallers {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        // Events of the crate `log`, which the library uses, have this target. Their own target is in a field.
+        // The library logs through the crate `log`. All such events have the target "log", and their real one in a
+        // field.
         if event.metadata().target() != "log" {
             return true;
         }
@@ -205,7 +210,7 @@ mod tests {
     #[test]
     fn filters_and_lines_name_crates_as_modules() {
         let (writer, new_lines) = log_file();
-        let filter = EnvFilter::new(by_crate("keelfs=info,keelfs::raft::replica=debug".into()));
+        let filter = EnvFilter::new(with_targets("keelfs=info,keelfs::raft::replica=debug".into()));
         let layer = fmt::layer().with_writer(writer).event_format(ByPart(Journal::default()));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter).with(layer), || {
             tracing::debug!(target: "keelfs_raft::replica", "a file keelfs_raft");
@@ -214,10 +219,10 @@ mod tests {
         });
         assert_eq!(new_lines(), ["<7>keelfs::raft::replica: a file keelfs_raft", "<6>keelfs::net: shown"]);
         assert_eq!(
-            by_crate("keelfs::client,keelfs::cli=off".into()),
+            with_targets("keelfs::client,keelfs::cli=off".into()),
             "keelfs::client,keelfs::cli=off,keelfs::machine=off"
         );
-        assert_eq!(by_crate("keelfs::volume".into()), "keelfs::volume,keelfs_server,keelfs_protocol,keelfs_proxy");
+        assert_eq!(with_targets("keelfs::volume".into()), "keelfs::volume,keelfs_server,keelfs_protocol,keelfs_proxy");
     }
 
     /// The events have the form that tracing-log gives to those of the crate `log`.
