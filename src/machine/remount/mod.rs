@@ -1,10 +1,12 @@
 //! `keelfs remount`: gives the mounts of this machine the installed release and the current options.
 //!
-//! The command checks first, and changes nothing if a check fails. Then it stops the users of the mounts, unmounts,
-//! mounts, and starts the users again. Whatever it has stopped or unmounted, it tries to bring back after any failure.
+//! The command checks first, and changes nothing if a check fails. Then it stops the *users* of the mounts, which are
+//! services and containers, unmounts, mounts, and starts the users again. After any failure, it tries to bring back
+//! whatever it has stopped or unmounted.
 //!
-//! The node reads the options at its start, which takes long with many files. So if the old mount can use the other
-//! nodes meanwhile, the node restarts before any user stops.
+//! A node starts its own mount, and reads the mount's options only when the node itself starts. So the node must
+//! restart too, which takes long with many files. The node is *spare* if the other nodes form a majority without it.
+//! The old mount can then use those nodes, so a spare node restarts first, while the users still run.
 //!
 //! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would
 //! have to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
@@ -28,8 +30,8 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use users::StoppedUsers;
 
-/// How long to wait until the majority can spare this node. If the command runs on one machine after another, the
-/// previous node may need a moment to catch up.
+/// How long to wait until this node is spare. If the command runs on one machine after another, the node of the
+/// previous machine may need a moment to catch up.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -44,6 +46,7 @@ pub struct Remounted {
 /// Remounts; only root can do that. `force`: also restart a node that the majority needs. `show_step` gets a line
 /// before each stop and start.
 pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
+    // A working directory inside a mount would keep that mount busy.
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
     let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(REMOUNT_LOCK);
     let lock = lock.context(|| format!("cannot open {REMOUNT_LOCK}"))?;
@@ -59,7 +62,7 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
     if restarts_node_first {
         show_step("restarting the node, while programs keep running");
         mounts::restart_node()?;
-        // A job may have begun meanwhile.
+        // The restart takes long. A user that must not be stopped, such as a job, may have begun meanwhile.
         users::check(&mounts)?;
     }
 
@@ -74,18 +77,18 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
     outcome(failures, &mounts, &stopped)
 }
 
-/// Makes all checks. Returns whether this machine has a node that the majority does not need.
+/// Makes all checks. Returns whether this machine has a node that is spare.
 async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult<bool> {
     mounts.check(local).await?;
     users::check(mounts)?;
     let is_node_spare = if mounts.has_node() { check_node_is_spare(force).await? } else { false };
-    // A mount may be unable to reach the majority that this process has reached.
+    // This process has reached a majority, but a mount may be unable to. So have the mounts send their queued changes.
     mounts.sync()?;
     Ok(is_node_spare)
 }
 
-/// Returns whether the majority can do without this node. If it cannot, this fails, unless the pause is forced or
-/// unavoidable.
+/// Returns whether this machine's node is spare. If it is not, its restart would pause the whole cluster. That is an
+/// error, unless `force` accepts the pause, or the cluster is too small to avoid it.
 async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
     let own = DataDirectory::read_identity(&host::mounts::data_of_node())?.node;
     let deadline = Instant::now() + SPARE_TIMEOUT;
@@ -97,7 +100,7 @@ async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
             return Ok(true);
         }
         let risk = format!("the majority needs node {own}, so its restart pauses all machines{}", readiness.faults());
-        // One or two nodes never have a spare.
+        // With one or two voters, the majority needs every node, so waiting would not help.
         if force || readiness.voters() <= 2 {
             warn(&risk);
             return Ok(false);
@@ -123,7 +126,7 @@ fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &StoppedUsers) ->
 }
 
 /// Catches SIGINT, SIGTERM and SIGHUP, because the end of this process would leave the users of the mounts stopped. A
-/// hangup is likely: the login may end together with a container, such as that of a VPN.
+/// hangup is likely: the administrator's login may depend on a container that this command stops, such as a VPN.
 struct Interruption([Signal; 3]);
 
 impl Interruption {

@@ -1,10 +1,15 @@
 //! The mounts that `keelfs remount` replaces: it checks them, unmounts them, and has them made again.
 //!
-//! A machine may show the tree in three ways. The node or a line of fstab makes a mount with a process of its own, such
-//! as `/srv/shared`: an *original*. Other lines of fstab bind its directories elsewhere. And an administrator may have
-//! made further bind mounts by hand. Each of them keeps the old process alive, so all are unmounted, and all come back.
+//! A machine may show the tree in three ways:
 //!
-//! The node and systemd make the new mounts as at boot, so that they do not belong to a login.
+//! * An *original*, such as `/srv/shared`, is a mount with a process of its own. The node or a line of fstab makes it.
+//! * Other lines of fstab bind directories of an original elsewhere.
+//! * An administrator may have made further bind mounts by hand.
+//!
+//! Any of these mounts keeps the old process of the original alive. So all are unmounted, and all are made again.
+//!
+//! This command asks the node and systemd to make the new mounts, as at boot. If the command started their processes
+//! itself, they would belong to the administrator's login.
 
 use crate::fuse;
 use crate::fuse::table::MountInfo;
@@ -36,11 +41,11 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a mount or a restart of the node may take. A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How long a running node may take to mount. It is much faster, unless a hidden user keeps the old mount's process
-/// alive.
+/// How long a running node may take to mount. It is usually much faster. But the node waits for the end of the old
+/// mount's process, and a user that this command has not found may keep that process alive.
 const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the settings and fstab ask for, whether it is mounted or not.
+/// The mounts that the node's settings and fstab ask for, whether they are mounted now or not.
 pub struct Mounts {
     /// The mount point of the node.
     of_node: Option<PathBuf>,
@@ -93,7 +98,8 @@ impl Mounts {
         self.originals().any(|point| point == entry.path)
     }
 
-    /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
+    /// The entries of the kernel's table for these mount points, and for all other places that show the same mounts.
+    /// The entry that was mounted last comes last.
     pub fn entries(&self) -> Vec<MountInfo> {
         let MountTable(mut entries) = MountTable::own();
         entries.retain(MountInfo::is_ours);
@@ -118,6 +124,7 @@ impl Mounts {
         Ok(())
     }
 
+    /// Fails if another file system is mounted inside one of the mounts, which would prevent the unmount.
     fn check_nothing_is_on_top(&self) -> ExitResult {
         let table = MountTable::own();
         let entries = self.entries();
@@ -127,7 +134,7 @@ impl Mounts {
         Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
     }
 
-    /// Make the queued changes durable.
+    /// Make the changes durable that the mounts have queued with write-behind.
     pub fn sync(&self) -> ExitResult {
         for point in self.originals() {
             let shown = point.display();
@@ -145,8 +152,9 @@ impl Mounts {
         Ok(())
     }
 
-    /// Whether the node can restart while the mount and its users keep running. The mount must work, because the node
-    /// becomes ready only then. And no running unit may require the node, because systemd would stop that unit.
+    /// Whether the node can restart while its mount and the mount's users keep running. The mount must work now,
+    /// because the restart ends only when the node finds its mount usable. And no running unit may require the node,
+    /// because systemd would stop that unit.
     pub fn can_outlast_node(&self) -> ExitResult<bool> {
         let affected = units::running_with_dependents(vec![NODE_UNIT.into()])?;
         let affects_only_node = affected.iter().all(|unit| unit.name == NODE_UNIT);
@@ -154,7 +162,7 @@ impl Mounts {
     }
 
     /// Unmounts everything, mounts again, and returns the failures. After a failed unmount, what is unmounted already
-    /// is mounted again.
+    /// is mounted again. `has_node_restarted`: the node has the new options already, and needs no further restart.
     pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
@@ -187,6 +195,7 @@ impl Mounts {
     /// Describes an entry as a bind mount of the original that has the same device.
     fn as_bind(&self, entry: &MountInfo, entries: &[MountInfo]) -> Option<Bind> {
         let original = entries.iter().find(|other| self.is_original(other) && other.device == entry.device)?;
+        // `root` is the directory of the original that the entry shows. `components` drops a trailing slash.
         let source = original.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
         let flags = (entry.flags != original.flags).then(|| entry.flags.clone());
         Some(Bind { source, target: entry.path.clone(), flags })
@@ -197,7 +206,8 @@ impl Mounts {
     fn unmount(&self, entries: &[MountInfo]) -> ExitResult {
         let (originals, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(|entry| self.is_original(entry));
         for MountInfo { path, .. } in binds.into_iter().chain(originals) {
-            // Close the directory under a bind mount: a program that starts meanwhile must not write to the local disk.
+            // Make the local directory under a bind mount of fstab inaccessible. Otherwise a program that starts before
+            // the new mount could write to the local disk.
             if self.lines.iter().any(|line| line.is_bind() && line.target == *path)
                 && let Ok(point) = points::underneath(path)
             {
@@ -212,8 +222,8 @@ impl Mounts {
     fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
-            // The node comes first: if the old mount has ended with an error, a node that has not restarted would soon
-            // mount by itself, with its old options.
+            // Handle the node before the lines of fstab. If the old mount has ended with an error, the node will soon
+            // mount by itself, and a node that has not restarted by then would use its old options.
             let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
             failures.extend(mounted.err());
         }
@@ -237,6 +247,7 @@ impl Bind {
     }
 }
 
+/// Whether no keelfs mount is at this path.
 fn is_missing(point: &Path) -> bool {
     points::found(point) != Found::Ours
 }
@@ -254,6 +265,8 @@ async fn check_node(local: &Local) -> ExitResult {
     check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?, "/").await
 }
 
+/// Fails if a mount would refuse these options, which come from `file`. `tls=` belongs to the connection, and is
+/// skipped.
 fn check_options(options: &[String], file: &str) -> ExitResult {
     let of_mount: Vec<String> = options.iter().filter(|option| !option.starts_with(TLS_OPTION)).cloned().collect();
     let parsed = mount_options(&of_mount).and_then(|options| metrics::options(&options));
@@ -268,7 +281,7 @@ async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
 
 fn unmount(point: &Path) -> ExitResult {
     let deadline = Instant::now() + BUSY_TIMEOUT;
-    // The mount may be gone already, because the kernel propagates the unmount of another place.
+    // The mount may be gone already: if it is shared with another mount point, the kernel unmounts both together.
     while !is_missing(point) {
         let is_unmounted =
             fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))?;
@@ -320,7 +333,7 @@ fn mount_line(line: &FstabLine) -> ExitResult {
         check_source(&line.source, &line.target)?;
     }
     if manager::has_systemd() {
-        // Not `restart`, which would reach the units that require the mount.
+        // Use `start`, because `restart` would also restart the units that require the mount.
         units::order("start", &[line.target.to_string_lossy().into()], MOUNT_TIMEOUT)?;
     } else {
         programs::run(Command::new("mount").arg(&line.target), MOUNT_TIMEOUT)?;
@@ -331,7 +344,7 @@ fn mount_line(line: &FstabLine) -> ExitResult {
     Ok(())
 }
 
-/// Fails unless the source of a bind mount is in a keelfs mount. The bind mount would show the local directory instead.
+/// Fails unless the source of a bind mount is in a keelfs mount. Otherwise the bind mount would show a local directory.
 fn check_source(source: &Path, target: &Path) -> ExitResult {
     if source.ancestors().all(is_missing) {
         return Err(ExitError::failed(format!("cannot mount {}: its source is not mounted", target.display())));

@@ -1,11 +1,12 @@
-//! Stops the services and containers that use the mounts, and starts them again.
+//! For `keelfs remount`: stops the services and containers that use the mounts, and starts them again.
 //!
 //! A mount can be replaced only when nothing holds it. For example, a web server with a volume in the mount is stopped
 //! before the unmount, and started afterwards. keelfs stops only what it can start again without harm. For any other
 //! user, such as a shell or a running job, the command fails.
 //!
-//! A service is stopped only if its unit says that it needs a mount, or a container names it. The cgroup of any
-//! other service may hold logins or jobs, as those of sshd and cron do.
+//! A service is stopped only if its unit is ordered after a mount, or if the service owns a container that uses a
+//! mount. It is not enough that one of its processes uses a mount: that process may be a login or a job, as under sshd
+//! and cron.
 
 use super::mounts::Mounts;
 use crate::machine::console::{shell_word, warn};
@@ -21,10 +22,11 @@ use std::time::{Duration, Instant};
 
 /// How long all services may take to stop, or to start. Each has its own limit too.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How often the containers are listed and stopped. While a slow container stops, Swarm may replace a fast one.
+/// How often the containers are listed and stopped. One round may not be enough: while a slow container stops, Swarm
+/// may already start a successor for another container.
 const ROUNDS_MAX: usize = 3;
-/// A stop that takes this long gets a warning. By default, an engine waits twice as long for a container that ignores
-/// its signal.
+/// A stop that takes this long gets a warning. By default, Docker and Podman wait twice as long before they kill a
+/// container that ignores its stop signal.
 const SLOW_STOP: Duration = Duration::from_secs(5);
 const PROGRAMS_SHOWN: usize = 5;
 
@@ -45,12 +47,13 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         return Err(ExitError::failed(why));
     }
 
-    // A service stops its own containers, so these need no check. But only Podman's label says which they are. If a
-    // service without such a container calls an engine, it may own any container, and the check waits until it has
+    // This command must be able to start each container again, except those that a service stops and starts. Only
+    // Podman labels a container with its service. So a service that calls Docker or Podman, but has no labeled
+    // container, may own any of the containers. In that case the check is left to `stop_users`, after the services have
     // stopped.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
-    let mut unlabeled = services.iter().filter(|service| !containers.iter().any(|container| owns(service, container)));
-    let has_unknown_owner = unlabeled.any(calls_engine);
+    let has_labeled_container = |service: &Unit| containers.iter().any(|container| owns(service, container));
+    let has_unknown_owner = services.iter().any(|service| !has_labeled_container(service) && calls_engine(service));
     if !has_unknown_owner {
         let is_ownerless = |container: &&Container| !services.iter().any(|service| owns(service, container));
         for container in containers.iter().filter(is_ownerless) {
@@ -58,7 +61,7 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         }
     }
 
-    // Each remaining process belongs to nothing that this command would stop.
+    // Any process outside these services and containers would keep the mount busy.
     users.retain(|user| !services.iter().any(|service| user.is_in(&service.cgroup)));
     users.retain(|user| !containers.iter().any(|container| is_part_of(user, container)));
     if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
@@ -86,7 +89,8 @@ fn calls_engine(service: &Unit) -> bool {
 /// Fails if a container could not or should not be started again after a stop.
 fn check_restartable(container: &Container) -> ExitResult {
     let why = match &container.swarm_service {
-        // On a worker, the question fails. That is harmless, because a worker cannot force a new task either.
+        // Only a manager of Swarm can tell whether a service is a job. On a worker, the container is assumed to be
+        // none. That cannot repeat a job, because a worker cannot force a new task either.
         Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
         None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
         None if container.is_supervised => "only its supervisor may start it".into(),
@@ -115,14 +119,15 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
         providers.push(NODE_UNIT.into());
     }
 
-    // The services that start after them, and the owners of containers. A container of a unit must be stopped through
-    // that unit, which would otherwise delete it.
+    // The services that start after these units, and the services that own containers. A container of a unit must be
+    // stopped through that unit, which would otherwise delete the container.
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
     let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
     names.extend(containers.into_iter().filter_map(|container| container.unit));
     names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
 
-    // A finished job counts only if it stops with another service. So drop these jobs, and follow the rest again.
+    // A job that has finished needs no restart, unless systemd stops it together with another service. So add the
+    // dependents, drop all finished jobs, and then add the dependents of the remaining services again.
     let mut candidates = units::running_with_dependents(names)?;
     candidates.retain(|service| !(service.is_job && service.has_exited));
     let services = units::running_with_dependents(candidates.into_iter().map(|service| service.name).collect())?;
@@ -139,14 +144,17 @@ fn is_never_stopped(unit: &str) -> bool {
     must_keep_running(unit) || unit.starts_with("systemd-")
 }
 
-/// The running containers that use a mount, and those that share their namespaces, which end with them.
+/// The running containers that use a mount, and those that share a namespace of such a container, and so must restart
+/// with it. `users` are the processes that use a mount.
 fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>> {
     let mut all = Vec::new();
     for engine in Engine::ALL {
-        all.extend(engine.containers()?.into_iter().flatten().filter(Container::runs));
+        let of_engine = engine.containers()?.unwrap_or_default();
+        all.extend(of_engine.into_iter().filter(Container::runs));
     }
 
-    // The sources of a container count too, because its volume may be on an earlier mount at the same path.
+    // Also count a container whose volume has its source below a mount point. Such a container may hold an earlier
+    // mount at that path, so that its processes are not among the users.
     let (mut pending, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
             || mounts.points().iter().any(|point| container.has_source_in(point))
@@ -211,6 +219,7 @@ impl<'a> StoppedUsers<'a> {
         for container in containers {
             self.tell("stopping", &container.name);
         }
+        // A container that an earlier round has stopped may run again. List it only once.
         self.containers.retain(|known| containers.iter().all(|container| container.id != known.id));
         self.containers.extend_from_slice(containers);
         engines::in_parallel(containers, stop_container).into_iter().collect()
@@ -220,6 +229,7 @@ impl<'a> StoppedUsers<'a> {
     pub fn start_again(&mut self) -> Vec<ExitError> {
         let mut failures = Vec::new();
         self.containers.sort_by_key(Container::start_order);
+        // Only Swarm can start its own containers; `replace_task` below sees to those.
         for container in self.containers.iter().filter(|container| container.swarm_service.is_none()) {
             self.tell("starting", &container.name);
             failures.extend(container.start().err());
@@ -228,8 +238,8 @@ impl<'a> StoppedUsers<'a> {
         let mut awaited = Vec::new();
         for service in &self.services {
             self.tell("starting", &service.name);
-            // Do not wait for a one-shot unit with Restart=, such as the nightly backup, which is activating for as
-            // long as it works.
+            // A one-shot unit with Restart=, such as the nightly backup, stays "activating" until its work is done. If
+            // the unit was in that state before the stop, start it without waiting.
             if service.state == "activating" {
                 failures.extend(units::begin_anew(&service.name).err());
             } else {
@@ -260,8 +270,8 @@ fn stop_container(container: &Container) -> ExitResult {
     Ok(())
 }
 
-/// If the container was a task of Swarm, makes sure that it gets a successor. On a worker, Swarm cannot be asked. The
-/// new mount then reports a task that has not come back.
+/// If the container was a task of Swarm, makes sure that it gets a successor. Only a manager of Swarm can do that. On a
+/// worker this warns, and the new mount reports the task if it does not come back.
 fn replace_task(container: &Container) {
     if let Some(service) = &container.swarm_service
         && swarm::replace(container, service).is_err()
