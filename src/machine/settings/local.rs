@@ -25,13 +25,14 @@ pub const NODES: &str = "/etc/keelfs/nodes";
 pub struct Local {
     /// The data directory. A flag may have named another one than the settings do.
     pub data: PathBuf,
-    /// The file that describes this node, and its settings.
+    /// The path of the settings file, and the settings in it. `None`: no settings file applies.
     pub settings: Option<(PathBuf, Settings)>,
 }
 
 impl Local {
-    /// The id and the nodes of the machine's cluster, with the machine's own node first. A client does not know the id,
-    /// and gets nil. `None`: there is no cluster that this user can see.
+    /// The id and the nodes of the machine's cluster. The machine's own node comes first, unless it was removed. A
+    /// client does not know the id, and gets the nil id, which matches any cluster. `None`: this user can see no
+    /// cluster.
     pub fn cluster(&self) -> ExitResult<Option<(Uuid, NodeList)>> {
         if self.settings.is_none() {
             return Ok(None);
@@ -46,20 +47,22 @@ impl Local {
         Ok(Some((Uuid::nil(), nodes)))
     }
 
-    /// The certificate directory: the one that a flag has `named`, or else the node's own. `None`: KEELFS_TLS decides.
+    /// The certificate directory: the one that a flag has `named`, or else the one of the settings. The environment
+    /// variable KEELFS_TLS overrides the settings. If it applies, the result is `None`, and the caller reads the
+    /// variable.
     pub fn keys(&self, named: Option<&Path>) -> Option<PathBuf> {
         let has_variable = std::env::var_os(KEYS_VARIABLE).is_some_and(|text| !text.is_empty());
-        // The settings of the package name a directory also on machines that have no certificate.
+        // The settings of the package name a directory even on machines without a certificate, so check for the key.
         let configured = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
         let own = configured.filter(|keys| !has_variable && File::open(keys.join("key.pem")).is_ok());
         named.or(own).map(Path::to_owned)
     }
 
-    /// The certificate directory of this machine, if one of these nodes belongs to the machine's cluster. Another
-    /// cluster may use no certificates.
+    /// The certificate directory of this machine, if one of these nodes belongs to the machine's cluster. Other nodes
+    /// get `None`, because their cluster may use no certificates.
     pub fn keys_for(&self, nodes: &NodeList) -> Option<PathBuf> {
         let keys = self.keys(None)?;
-        let (_, members) = self.cluster().ok()??;
+        let Ok(Some((_, members))) = self.cluster() else { return None };
         if nodes.0.iter().any(|node| members.0.contains(node)) {
             return Some(keys);
         }
@@ -74,8 +77,8 @@ impl Local {
     /// Whether this machine has a node or a certificate that this user cannot read.
     pub fn needs_root(&self) -> bool {
         let Some((_, settings)) = &self.settings else { return false };
-        let is_closed = |path: &PathBuf| File::open(path).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
-        is_closed(&self.data) || settings.tls.as_ref().is_some_and(is_closed)
+        let is_denied = |path: &PathBuf| File::open(path).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+        is_denied(&self.data) || settings.tls.as_ref().is_some_and(is_denied)
     }
 
     /// Opens the data directory. If there seems to be none, the error names the likely cause.
@@ -115,7 +118,8 @@ impl Local {
         }
     }
 
-    /// Whether [`Local::start_command`] takes flags, and would start the node without TLS.
+    /// Whether the user must add `--tls` to [`Local::start_command`] for the node to use a certificate. That is never
+    /// so with the settings of the package, whose service takes no flags.
     pub fn needs_tls_flag(&self) -> bool {
         self.settings.as_ref().is_none_or(|(file, settings)| file != SETTINGS && settings.tls.is_none())
     }
@@ -147,9 +151,10 @@ pub fn members(own: &DataDirectory) -> NodeList {
     NodeList(own.address().cloned().into_iter().chain(other_members(own).0).collect())
 }
 
-/// Whether two addresses lead to the same node. All addresses of this machine count as one, because a machine has
-/// several, and often resolves its own name to one of loopback.
+/// Whether two addresses lead to the same node. All IP addresses of this machine count as equal, because a machine has
+/// several, and often resolves its own name to a loopback address.
 fn is_same_node(one: SocketAddr, other: SocketAddr) -> bool {
+    // A socket can be bound only to an address of this machine.
     let is_here = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
     one == other || (one.port() == other.port() && is_here(one) && is_here(other))
 }

@@ -1,8 +1,9 @@
 //! The settings of this machine's node, and where the package keeps its files.
 //!
-//! Each setting is also a flag of `keelfs serve`. So the command line parses the file, and passes on [`Settings`]. This
-//! module only reads and edits the text of the file. [`local`] finds the node and the cluster that the settings
-//! describe, and [`remedy`] tells the owner of a broken node how to replace it.
+//! The settings are a TOML file. Each setting is also a flag of `keelfs serve`, so the module `cli` parses the file
+//! together with the flags, and passes on [`Settings`]. This module only reads and edits the text of the file.
+//! [`local`] finds the node and the cluster that the settings describe, and [`remedy`] tells the owner of a broken node
+//! how to replace it.
 
 pub mod local;
 pub mod remedy;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::DeTable;
 
-/// Where the data of a node is unless `--data` says otherwise. Its package uses this, too.
+/// The data directory of a node, unless `--data` says otherwise. The service of the package uses this default.
 pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
 /// The settings that the service of the package uses.
 pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
@@ -22,7 +23,7 @@ pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
 pub const AUTHORITY: &str = "/etc/keelfs/authority";
 /// The default mount point.
 pub const MOUNT_POINT: &str = "/srv/shared";
-/// At most this much of the file is read, in bytes.
+/// At most this much of a settings file is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The settings that matter outside the node's process. `keelfs serve --help` explains them.
@@ -50,8 +51,8 @@ pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     }
 }
 
-/// Reads one path, such as `data`, from the settings of the package. Loading all settings would look up their host
-/// names, but the systemd generator runs before the network is up.
+/// Reads one path, such as `data`, from [`SETTINGS`]. This is for the systemd generator, which runs before the network
+/// is up. It cannot load all settings, because that would resolve the host names in them.
 pub fn path_of_package(key: &str) -> Option<PathBuf> {
     let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
     settings.get(key)?.as_str().map(PathBuf::from)

@@ -1,8 +1,8 @@
 //! Tells the owner of a node that can never start again, because it is damaged or was removed, how to replace it.
 //!
-//! The command depends on the machine. With the package, it is `keelfs setup --rejoin`. Otherwise it is `keelfs join`
-//! or `keelfs member replace`, with the right flags. So the errors of lower layers give only the cause, and this module
-//! appends the command.
+//! The command for that, the *remedy*, depends on the machine. If keelfs runs as the service of its package, it is
+//! `keelfs setup --rejoin`. Otherwise it is `keelfs join` or `keelfs member replace`, with the right flags. Lower
+//! layers do not know which case applies. So their errors give only the cause, and this module appends the remedy.
 
 use super::SETTINGS;
 use super::local::other_members;
@@ -15,11 +15,13 @@ use std::path::Path;
 pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
                                    with the CA";
 
+/// A new node can join only a cluster that still has a majority.
 const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs/recovery.md. ";
 
 /// Add the remedy to an error of `keelfs serve`, if the node can never start again. The paths are the node's settings
 /// file, data directory and certificate directory.
 pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
+    // `keelfs setup` works only with the settings file of the package, and only with certificates.
     let is_of_package = config == Some(Path::new(SETTINGS)) && keys.is_some();
     with_remedy(error, data, if is_of_package { of_package(data) } else { by_hand(data, keys) })
 }
@@ -29,17 +31,18 @@ pub fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
     with_remedy(error, data, of_package(data))
 }
 
+/// Appends the remedy if the node is damaged or was removed. Any other error stays as it is.
 fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
-    // If the node was removed or superseded, its cluster is known to go on without it.
-    let has_cluster = DataDirectory::read_identity(data).is_ok_and(|own| own.removed || own.is_superseded());
-    let condition = if has_cluster { "" } else { NEEDS_MAJORITY };
+    // If the node was removed, or `keelfs recover` has superseded its cluster, a cluster is known to work without it.
+    let has_working_cluster = DataDirectory::read_identity(data).is_ok_and(|own| own.removed || own.is_superseded());
+    let condition = if has_working_cluster { "" } else { NEEDS_MAJORITY };
     ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))
 }
 
-/// The remedy on a machine with the package. Without an invitation, the node must know another member.
+/// The remedy on a machine with the package. Setup needs an invitation only if the node knows no other member.
 pub fn of_package(data: &Path) -> String {
     match DataDirectory::read_identity(data) {
         Ok(own) if own.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
@@ -51,10 +54,12 @@ pub fn of_package(data: &Path) -> String {
 fn by_hand(data: &Path, keys: Option<&Path>) -> String {
     let Ok(own) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
     let mut command = match own.address() {
+        // The cluster no longer lists the node, so there is no member to replace.
         Some(address) if own.removed || own.is_superseded() => format!("keelfs join --address {address}"),
         _ => format!("keelfs member replace {}", own.node),
     };
     let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or_else(|_| path.into()));
+    // The new node gets a directory beside the old one, such as `/data.new` for `/data`.
     command += &format!(" --data {}", word(&data.with_added_extension("new")));
     if let Some(keys) = keys {
         command += &format!(" --tls {}", word(keys));
