@@ -1,4 +1,4 @@
-//! The files of a client: its list of nodes, and its line in `/etc/fstab`.
+//! The files that `keelfs setup` writes on a client: the list of nodes in [`NODES`], and a line in `/etc/fstab`.
 //!
 //! A client has no node that would mount for it. So `keelfs setup` adds a line such as this one:
 //!
@@ -28,7 +28,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 const SOURCE_FIELD: usize = 0;
 const OPTIONS_FIELD: usize = 3;
 
-/// Remember the current members, if a node responds. Over the years, all the first ones may be replaced.
+/// Update the list of nodes to the current members, if a node responds. Over the years, every node that the client knew
+/// at its first setup may be replaced.
 pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     let remote = machine.remote(ANSWER_TIME)?;
     let Ok(roster) = remote.roster().await else { return Ok(()) };
@@ -49,7 +50,8 @@ pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
         .context(|| format!("cannot write {NODES}"))
 }
 
-/// Give this client's lines of fstab the wanted options for containers. Returns whether a line lacked some.
+/// Containers need certain mount options, such as `restart`. Add those for which `is_wanted` holds to this client's
+/// lines of fstab. Returns whether a line lacked some.
 pub fn add_container_options(is_wanted: &dyn Fn(&str) -> bool) -> ExitResult<bool> {
     let Some(nodes) = fstab::nodes_of_client() else { return Ok(false) };
     edit_fstab(&nodes, |text| with_container_options(text, is_wanted))
@@ -62,6 +64,7 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
     if !Path::new(FSTAB).exists() {
         return Ok(false);
     }
+    // fstab may be a symlink. Replace the file that it points to, and not the link.
     let file = fs::canonicalize(FSTAB).context(what)?;
     let old = fs::read(&file).context(what)?;
 
@@ -111,6 +114,7 @@ fn with_container_options(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Optio
 /// The position after a field of a line. Fields count from 0.
 fn end_of_field(text: &str, number: usize) -> Option<usize> {
     let field = text.split_whitespace().nth(number)?;
+    // `field` is a slice of `text`, so the difference of their addresses is the position of the field.
     Some(field.as_ptr().addr() - text.as_ptr().addr() + field.len())
 }
 

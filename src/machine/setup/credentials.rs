@@ -12,8 +12,8 @@ use crate::machine::keys::invitation::Invitation;
 use crate::machine::process::children::reload_all;
 use crate::net::Keys;
 
-/// The chosen certificate. A new one stays in memory until all checks have passed, because the user may interrupt the
-/// wait for the cluster.
+/// The chosen certificate. A new one stays in memory until [`ChosenKeys::install`]. Before that, setup waits for the
+/// cluster and makes its checks, and an interruption or a failure there must leave the machine unchanged.
 pub struct ChosenKeys<'a> {
     pub keys: Keys,
     /// Where the certificate comes from. `None`: the machine has it already.
@@ -23,11 +23,13 @@ pub struct ChosenKeys<'a> {
 impl<'a> ChosenKeys<'a> {
     /// Chooses without installing. `replace`: prefer the certificate of the invitation to that of the machine.
     pub fn choose(machine: &Machine, invitation: Option<&'a Invitation>, replace: bool) -> ExitResult<ChosenKeys<'a>> {
-        let Some(source) = invitation else { return Ok(ChosenKeys { keys: Keys::load(&machine.keys)?, invitation }) };
-        // A certificate is loaded from files. These are deleted again at once.
-        let invited = Keys::load(stage(machine, source)?.path())?;
+        let Some(invitation) = invitation else {
+            return Ok(ChosenKeys { keys: Keys::load(&machine.keys)?, invitation: None });
+        };
+        // A certificate can be loaded only from files. So write it to a temporary directory, which is deleted at once.
+        let invited = Keys::load(stage(machine, invitation)?.path())?;
         if !machine.has_keys()? {
-            return Ok(ChosenKeys { keys: invited, invitation });
+            return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) });
         }
 
         // The machine has a certificate, with which that of the invitation must agree.
@@ -41,21 +43,23 @@ impl<'a> ChosenKeys<'a> {
         let own = match Keys::load(&machine.keys) {
             Ok(own) => own,
             // An expired certificate does not load, and can be replaced.
-            Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation }),
+            Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) }),
             Err(why) => return Err(why.into()),
         };
         if !replace && !own.ledger().shares_authority(&invited.ledger()) {
             return Err(mismatch("another cluster"));
         }
+        // The role is node or client. The limit is the scope of a scoped certificate.
         if own.role() != invited.role() || own.limit() != invited.limit() {
             let advice = "To keep the role and limit, invite the machine again with the --client, --path and --read-only \
                           that `keelfs invite --list` shows. A node can become a client (docs/membership.md)";
             return Err(ExitError::failed(format!("{}. {advice}", mismatch("another role or limit").message)));
         }
         if replace {
-            return Ok(ChosenKeys { keys: invited, invitation });
+            return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) });
         }
 
+        // The machine keeps its certificate, unless the ledger that came with the invitation shows it as revoked.
         if invited.ledger().is_revoked(&own.serial()) {
             return Err(ExitError::failed(format!(
                 "the certificate in {directory} is revoked: repeat this with --new-keys"
@@ -82,7 +86,8 @@ impl<'a> ChosenKeys<'a> {
     }
 }
 
-/// Writes the certificate of an invitation beside the machine's certificate directory.
+/// Writes the certificate of an invitation to a temporary directory beside the machine's certificate directory. The
+/// temporary directory is deleted when the result is dropped, unless it was installed.
 fn stage(machine: &Machine, invitation: &Invitation) -> ExitResult<StagingDirectory> {
     let staged = StagingDirectory::of(&machine.keys)?;
     invitation.write_keys(staged.path())?;

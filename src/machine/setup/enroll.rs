@@ -4,7 +4,8 @@
 //! * [`accept`]: each further machine brings an invitation.
 //! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
 //!
-//! Each function checks all that it can before its first change, so that the next try can have other flags.
+//! Each function checks all that it can before its first change. So after a failed check, the user can repeat
+//! `keelfs setup` with other flags. `machine.save()` writes the flags to the settings file.
 
 use super::client;
 use super::credentials::ChosenKeys;
@@ -32,7 +33,7 @@ use uuid::Uuid;
 /// How long the cluster may take to respond, and to add a member.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Create a cluster, unless this machine has one.
+/// Create a cluster. If this machine is a node or a client already, only update its settings.
 pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> ExitResult {
     if machine.node()?.is_some() {
         return machine.save();
@@ -42,8 +43,9 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
         return machine.save();
     }
 
-    // A machine that has had a node may have lost its disk. A new cluster would then show an empty directory beside the
-    // real one. The signs are a certificate from another machine's CA, and the file that this function writes last.
+    // This machine may have had a node whose disk is now lost or not mounted. A new cluster would then show an empty
+    // tree, while the real cluster runs elsewhere. There are two signs of a former node: a certificate from the CA of
+    // another machine, and the file `founded`, which this function writes as its last step.
     let authority = Authority(Path::new(AUTHORITY));
     let has_authority = !entries(authority.directory())?.is_empty();
     let founded = authority.directory().join("founded");
@@ -60,7 +62,7 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     let address = machine.address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
-    // Only a check: the port must be free again when the node starts.
+    // Test that the node can listen at the address. Drop the listener at once, so that the port is free for the node.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
 
     if !has_authority {
@@ -91,6 +93,7 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     if let Some(own) = &node
         && own.cluster != invitation.cluster
     {
+        // Both cases are errors: an unrelated cluster fails here, and one that `keelfs recover` has made fails below.
         check_lineage(own, invitation.cluster)?;
         return Err(ExitError::failed(
             "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
@@ -142,8 +145,9 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     }
 
     let old = DataDirectory::read_identity(&machine.data).ok();
+    // Even if the node's identity is lost, the file that counts its starts shows that the directory has been used.
     let has_data = DataDirectory::exists(&machine.data) || machine.data.join("incarnation").exists();
-    // The lock keeps the old node from starting.
+    // Lock the data directory, so that the old node cannot start while it is being replaced.
     let lock = if has_data { DirectoryLock::acquire(&machine.data).map(Some) } else { Ok(None) };
     let _lock = match lock {
         Err(StorageError::InUse { .. }) => {
@@ -163,6 +167,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     };
     let credentials = ChosenKeys::choose(machine, invitation, choices.new_keys)?;
     check_keys(Some(&credentials.keys))?;
+    // The nil id accepts any cluster, because `keelfs recover` may have given the cluster a new id.
     let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;
     let cluster = remote.cluster().await?;
     if let Some(old) = &old {
@@ -182,7 +187,8 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
             kept.display()
         ));
     }
-    // A mount serves only the cluster with which it has started, so it must go if that cluster was recovered since.
+    // A mount serves only the cluster with which it has started. If `keelfs recover` has replaced that cluster,
+    // unmount.
     if old.is_some_and(|old| old.cluster != cluster)
         && let Some(mount) = &machine.mount
         && points::found(mount) == Found::Ours
@@ -206,7 +212,7 @@ async fn check_witness(remote: &Remote, own: &DataDirectory) -> ExitResult {
     )))
 }
 
-/// Fails unless this cluster is that of the node, or was recovered from it.
+/// Fails unless `cluster` is the cluster of the node `own`, or `keelfs recover` has made it from that cluster.
 fn check_lineage(own: &DataDirectory, cluster: Uuid) -> ExitResult {
     if cluster == own.cluster || lineage::supersedes(cluster, own.cluster) {
         return Ok(());

@@ -16,7 +16,7 @@ use crate::timing::MAJORITY_TIMEOUT_LONG;
 
 /// How the new node becomes a member.
 pub enum JoinPlan {
-    /// `member add`, or an interrupted setup, has added the node already.
+    /// `keelfs member add`, or an interrupted setup, has added the node already. It only lacks its data directory.
     Reserved(NodeId),
     /// A member must be added.
     New {
@@ -25,7 +25,7 @@ pub enum JoinPlan {
         replaces: Option<NodeId>,
         /// A former node of this machine that has never become a voter. It is removed first.
         abandoned: Option<NodeId>,
-        /// As in [`NewRole::kind`].
+        /// Data node or witness. `None`: the kind of the replaced node, or else a data node.
         kind: Option<NodeKind>,
     },
 }
@@ -42,9 +42,12 @@ impl JoinPlan {
         let witnesses = remote.witnesses(&roster).await?;
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
         let mut abandoned = None;
+
+        // Examine the members that have this machine's address. They are former or reserved nodes of this machine.
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
             let has_never_started = entry.incarnation.is_none();
-            if has_never_started && witnesses.contains(&node) == is_witness {
+            let is_of_wanted_kind = witnesses.contains(&node) == is_witness;
+            if has_never_started && is_of_wanted_kind {
                 return Ok(JoinPlan::Reserved(node));
             }
             if entry.voter {
@@ -54,8 +57,8 @@ impl JoinPlan {
             }
         }
 
-        // If the members reach this process at the address of a node, that node is gone. A second machine with the
-        // same name fails here.
+        // This process listens at the address, and the members try to connect. If they reach this process, any former
+        // node at that address is gone. If another machine has the same host name, they reach that one, and this fails.
         check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
             let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
             ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
@@ -76,6 +79,7 @@ impl JoinPlan {
             return Err(ExitError::new(Exit::Unavailable, why));
         }
 
+        // Name the kind only where the default would be wrong, because leaders of earlier releases accept only `None`.
         let replaced_witness = replaces.filter(|old| witnesses.contains(old));
         let kind = if is_witness {
             Some(NodeKind::Witness)

@@ -36,7 +36,7 @@ pub struct Choices {
     pub timeout: Duration,
 }
 
-/// Keeps a second `setup` out until the result is dropped. Missing settings are created from the template.
+/// Keeps a second `setup` out until the result is dropped. A missing settings file is created from the template.
 pub fn lock_settings(template: &str) -> ExitResult<File> {
     let file = Path::new(SETTINGS);
     let what = || format!("cannot use {SETTINGS}");
@@ -60,7 +60,7 @@ pub struct Machine {
     /// The mount point, and the mount options.
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
-    /// Whether the flag or the invitation asks to prepare for containers.
+    /// Whether `--containers`, or the invitation of a new machine, asks to prepare this machine for containers.
     pub containers: bool,
     /// The keys of the settings file that the flags change, with their new values.
     changes: Vec<(&'static str, Value)>,
@@ -90,8 +90,8 @@ impl Machine {
         Ok(machine)
     }
 
-    /// A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client yet. But
-    /// `--containers`, and each of the mount options that it stands for, can also come later.
+    /// Applies the flags. A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client
+    /// yet. The exception is the mount options for containers, such as `restart`, which a later setup may add too.
     fn take_flags(&mut self, choices: &Choices, is_new: bool) -> ExitResult {
         if let Some(data) = absolute("--data", &choices.data)?
             && data != self.data
@@ -108,6 +108,7 @@ impl Machine {
             self.mount = Some(mount);
         }
 
+        // `-o` replaces the options, unless it names only options that are set already, or that may be added later.
         let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
         let is_compatible = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
         if !choices.options.iter().all(is_compatible) {
@@ -129,7 +130,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether the administrator wants this option for containers: through `--containers`, or by its name.
+    /// Whether the administrator wants this mount option for containers: through `--containers`, or by name in `-o`.
     pub fn is_asked_for(&self, container_option: &str, choices: &Choices) -> bool {
         self.containers || choices.options.iter().any(|option| option == container_option)
     }
@@ -143,13 +144,13 @@ impl Machine {
         }
     }
 
-    /// On a client, takes the mount point from `/etc/fstab`, where the administrator may have moved it. The mount point
-    /// of the settings would then become a second mount of the same tree.
+    /// On a client, takes the mount point from `/etc/fstab`, because the administrator may have changed it there. With
+    /// the old mount point of the settings, setup would add a second mount of the same tree.
     fn follow_fstab(&mut self) {
         let Some(mount) = &self.mount else { return };
         let mount = points::absolute(mount).unwrap_or_else(|_| mount.clone());
         let lines = fstab::lines_of_client();
-        // Prefer the line for the configured mount point, and then one that is mounted at boot.
+        // Prefer the line for the configured mount point, and then one that is mounted at boot: `false` sorts first.
         if let Some(line) = lines.iter().min_by_key(|line| (line.target != mount, line.has("noauto"))) {
             self.mount = Some(line.target.clone());
         }
@@ -179,8 +180,8 @@ impl Machine {
         )))
     }
 
-    /// Creates the mount point, and writes the changed settings. Call this only after all checks, so that the next try
-    /// can have other flags.
+    /// Creates the mount point, and writes the changed settings. Call this only after all checks have passed, because a
+    /// later setup cannot change saved settings by other flags.
     pub fn save(&self) -> ExitResult {
         if let Some(mount) = &self.mount
             && points::found(mount) == Found::Nothing
@@ -188,6 +189,7 @@ impl Machine {
             fs::create_dir_all(mount).context(|| format!("cannot create {}", mount.display()))?;
         }
         if self.containers {
+            // Create the list of the units that must start after the mount, such as Docker's.
             containers::choose()?;
         }
 
@@ -209,7 +211,7 @@ impl Machine {
         Remote::of_machine(&self.local(), Some(&self.keys), timeout)
     }
 
-    /// Where the others reach this machine's node.
+    /// The address at which other machines reach this machine's node: the `chosen` one, or else the default.
     pub fn address(&self, chosen: Option<NodeAddress>) -> ExitResult<NodeAddress> {
         chosen.map_or_else(|| self.local().address(), Ok)
     }
@@ -250,6 +252,7 @@ impl Machine {
     }
 }
 
+/// The absolute form of the path that a flag has given, if any.
 fn absolute(flag: &str, path: &Option<String>) -> ExitResult<Option<PathBuf>> {
     path.as_ref().map(std::path::absolute).transpose().context(|| format!("cannot use {flag}"))
 }

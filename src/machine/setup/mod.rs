@@ -6,7 +6,8 @@
 //! Setup only composes what other commands do: `keys`, `init` or `join`, the service and the mount. Each step is
 //! skipped if its result exists, so a second run completes an interrupted one.
 //!
-//! Decision: an invitation carries the certificate itself. So no node needs a port that answers without a certificate.
+//! Decision: an invitation contains the new machine's certificate. If the machine had to fetch its certificate from a
+//! node, that node would need a port that answers callers without a certificate.
 
 mod client;
 mod credentials;
@@ -29,12 +30,12 @@ use crate::raft::{FailureTolerance, TargetRole};
 use machine::{Choices, Machine};
 use std::time::{Duration, Instant};
 
-/// For a request on which only a hint depends.
+/// The time limit of a request whose answer only serves for advice to the user.
 const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this machine has become.
 pub struct SetupOutcome {
-    /// `None`: a client.
+    /// The id of this machine's node. `None`: the machine is a client.
     pub node: Option<NodeId>,
     pub is_witness: bool,
     /// How many nodes may fail. `None`: the node does not run, because no service starts it.
@@ -56,6 +57,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let node = machine.node()?.map(|own| own.node);
+    // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`.
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
         None => client::add_container_options(&|option| machine.is_asked_for(option, choices))?,
@@ -79,7 +81,8 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
 }
 
-/// Runs [`bring_up`], and shows meanwhile how much a new node has copied. After a timeout, the error says that too.
+/// Runs [`bring_up`], and shows meanwhile how much a new node has copied. If the time runs out while the node copies,
+/// the error includes that progress. `None`: the node does not run, because no service starts it.
 async fn bring_up_with_progress(
     machine: &Machine,
     node: Option<NodeId>,
@@ -106,7 +109,8 @@ async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<S
     let remote = machine.remote(HINT_TIMEOUT).ok()?;
     let activity = remote.client().activity(remote.deadline()).await.unwrap_or_default();
     let mut others: Vec<_> = clients(&activity).into_iter().filter_map(|client| client.options).collect();
-    // The cluster knows a mount only once a program has used it, so a new cluster knows none.
+    // The cluster knows a mount only once a program has used it, so a new cluster may know none. Therefore the options
+    // that the invitation carries count too.
     others.push(invitation.options.clone());
     let others = others.join(",");
 
@@ -139,7 +143,8 @@ fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
     }
 }
 
-/// Starts the node, or the mount of a client, and waits until it is usable. `None`: no service starts the node.
+/// Starts the node, or the mount of a client, and waits until it is usable. Returns how many nodes may fail. `None`:
+/// the node does not run, because no service starts it.
 async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<Option<FailureTolerance>> {
     if node.is_some() {
         let has_service = start::service(machine, deadline).await?;
@@ -154,7 +159,7 @@ async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) ->
 }
 
 /// Waits until the cluster has a leader, and this machine's node is a full member: it votes, unless it is meant to be a
-/// learner. Then the mount must respond.
+/// learner. Then checks that the mount responds, and returns how many nodes may fail.
 async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<FailureTolerance> {
     let remote = machine.remote(deadline - Instant::now())?;
     let tolerance = loop {
@@ -162,12 +167,15 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         let own = node.and_then(|node| roster.nodes.get(&node));
         let is_ready = own.is_none_or(|own| {
             let has_final_role = own.voter || own.member.becomes == TargetRole::Learner;
-            own.answers != Some(false) && has_final_role
+            let is_silent = own.answers == Some(false);
+            !is_silent && has_final_role
         });
+        // Only the leader's list of the members has a failure tolerance, so `Some` shows that there is a leader.
         if is_ready
             && !roster.changing
             && let Some(tolerance) = roster.failure_tolerance()
         {
+            // The leader counts each voter that responds. Count only those that also report no fault.
             let may_fail = remote.readiness(&roster).await.may_fail();
             break FailureTolerance { may_fail, ..tolerance };
         }

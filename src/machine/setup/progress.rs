@@ -1,4 +1,4 @@
-//! Shows how much of the data a new node has copied.
+//! While `keelfs setup` waits for a new node, this shows how much of the cluster's data the node has copied.
 
 use super::machine::Machine;
 use crate::machine::console::Progress;
@@ -8,16 +8,19 @@ use std::convert::Infallible;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
+/// How often the node is asked for its progress.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Without a terminal, as with `ssh HOST keelfs setup`, a new line is printed at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// The time limit of a request to the nodes.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Shows the progress until the future is dropped. A client, which has no node, shows nothing.
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     let Some(node) = node else { return std::future::pending().await };
+    // This line is updated in place, and appears only on a terminal.
     let mut terminal = Progress::new();
-    let mut next_line = Instant::now();
+    let mut next_line_at = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(line) = of_node(machine, node).await else {
@@ -25,9 +28,9 @@ pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
             continue;
         };
         terminal.show(&line);
-        if !stderr().is_terminal() && Instant::now() >= next_line {
+        if !stderr().is_terminal() && Instant::now() >= next_line_at {
             let _ = writeln!(stderr(), "{line}");
-            next_line = Instant::now() + LINE_INTERVAL;
+            next_line_at = Instant::now() + LINE_INTERVAL;
         }
     }
 }

@@ -15,9 +15,10 @@ pub async fn service(machine: &Machine, deadline: Instant) -> ExitResult<bool> {
     if !manager::has_node_unit() {
         return Ok(false);
     }
-    // `enable` also has systemd run the generator again.
+    // `enable` also has systemd run keelfs's generator again, which orders other units after the node.
     let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
-    // A node that was down learns of its removal only now. That error comes first, because it has the remedy.
+    // A node that was removed while it was down learns of its removal only at this start. `machine.node()` then fails.
+    // Return that error rather than the one of systemctl, because it says how to replace the node.
     machine.node()?;
     started?;
     Ok(true)
@@ -35,14 +36,14 @@ pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
         return Ok(());
     }
     if manager::has_systemd() {
-        // As a unit, the mount does not end with the login of its administrator.
+        // Mount through systemd, so that the mount's process does not end with the administrator's login.
         run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await
     } else {
         run(&["mount", &mount.to_string_lossy()], deadline).await
     }
 }
 
-/// Runs a program that shows its own errors. It is killed at the deadline.
+/// Runs a program, whose own error messages go to our standard error. The program is killed at the deadline.
 async fn run(words: &[&str], deadline: Instant) -> ExitResult {
     let line = words.join(" ");
     let advice = "see `journalctl -t keelfs`, and repeat `keelfs setup`";
