@@ -4,6 +4,10 @@
 //! keelfs does not edit such units. Instead, systemd runs this at each boot and reload, and it writes drop-ins such as
 //! `docker.service.d/keelfs.conf`. They go to the mount units of `/etc/fstab`, to the node's unit, to the units that
 //! use the mount, and to VPNs.
+//!
+//! At shutdown, systemd stops units in the reverse order of their start. The *shutdown unit*,
+//! `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need until then is ordered
+//! before that unit.
 
 use super::quadlets;
 use crate::machine::error::{Context, ExitResult};
@@ -17,10 +21,10 @@ use std::path::Path;
 
 /// With one of these options, the administrator has chosen how long a mount waits.
 const WAIT_OPTIONS: [&str; 5] = ["bg", "fg", "retry", "x-systemd.mount-timeout", "x-systemd.automount"];
-/// How long a mount waits for its cluster at boot. It is the limit of a mount in the background.
+/// How long a mount waits for its cluster at boot: as long as a mount with the option `bg` tries by default.
 const BOOT_WAIT: &str = "10000min";
 /// The services of known VPNs, which need not be installed. The nodes may be reachable only through one of them. Most
-/// of them do not precede `network.target`, and so would stop at the first moment of a shutdown.
+/// VPNs are not ordered before `network.target`, and so would stop at the first moment of a shutdown.
 const VPNS: &str = "\
     awg-quick@ cjdns dnclient fastd fastd@ husarnet innernet@ ipsec nebula nebula@ netbird netbird@ netclient openvpn \
     openvpn@ openvpn-client@ openvpn-server@ snap.tailscale.tailscaled softether-vpnclient strongswan \
@@ -29,8 +33,8 @@ const VPNS: &str = "\
 
 /// Writes all drop-ins to the generator's output directory.
 pub fn generate(directory: &Path) -> ExitResult {
-    // A VPN must stop after the shutdown unit, so it is ordered before that unit. Nothing starts after that unit, so
-    // this order cannot close a cycle, as an order before the node or a mount could.
+    // A VPN must stop after the shutdown unit, so it is ordered before that unit. An order before the node or a mount
+    // could form a cycle with the VPN's own dependencies. This order cannot, because nothing starts after that unit.
     for vpn in VPNS.split(' ') {
         add(directory, &format!("{vpn}.service"), &format!("[Unit]\nBefore={SHUTDOWN_UNIT}\n"))?;
     }
@@ -38,11 +42,15 @@ pub fn generate(directory: &Path) -> ExitResult {
     for line in fstab::lines() {
         add(directory, &manager::mount_unit(&line.target)?, &drop_in_of_mount(&line))?;
     }
+    // The node needs the disk with its data directory. In a unit file, a literal `%` is written twice.
     if let Some(data) = settings::path_of_package("data") {
         let path = data.to_string_lossy().replace('%', "%%");
         add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
     }
 
+    // The users of the mount are the units listed in `/etc/keelfs/containers`. On a machine that was set up for
+    // containers, so are the services that Podman generates from its own files, the quadlets, if they name a mount
+    // point.
     let mut users = containers::units();
     if containers::are_chosen() {
         let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
@@ -81,14 +89,14 @@ fn drop_in_of_mount(line: &FstabLine) -> String {
     let options = line.options.replace('%', "%%");
     let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
     if line.is_bind() {
-        // A bind mount can wait for the node only with one of these options. Otherwise it precedes local-fs.target, and
-        // so the network and the node.
+        // A bind mount must wait for the node, whose mount may be its source. That is possible only with one of these
+        // options. Without them, systemd orders the bind mount before local-fs.target, and so before the node.
         if line.has("_netdev") || line.has("nofail") {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }
     } else if line.has("_netdev") && line.has("nofail") && !has_chosen_wait {
-        // Wait long for the cluster: if the unit fails, systemd never starts the services that need it. With `nofail`,
-        // nothing else waits for the unit.
+        // Wait long for the cluster: if the mount unit fails, systemd never starts the services that need it. The wait
+        // does not delay the rest of the boot, because of `nofail`.
         text += &format!("[Mount]\nOptions={options},fg,retry={BOOT_WAIT}\nTimeoutSec={BOOT_WAIT}\n");
     }
     text

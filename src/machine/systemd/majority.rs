@@ -1,10 +1,14 @@
 //! When several machines shut down together, a majority of the nodes stays until the mounts of all of them have ended.
 //!
 //! For example, a power failure makes three machines shut down at once. If the two fast ones stopped their nodes, the
-//! services of the slow one could not save their data. So each machine announces its shutdown by a [`Notice`], a
-//! session with a known label. A node that the majority needs waits until the notices of all mounts have ended.
+//! services of the slow one could not save their data. So each machine announces its shutdown by *notices*, which are
+//! sessions with a known label. There are two kinds:
 //!
-//! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one
+//! * [`Notice::Mounts`] is open while the services and mounts of a machine still need the cluster. A node that the
+//!   majority needs waits until all these notices are closed.
+//! * [`Notice::Node`] says that a node is about to stop, so that other nodes must not count on it for the majority.
+//!
+//! A node opens its own notice before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
 
 use crate::client::Client;
@@ -19,13 +23,15 @@ use tokio::time::{sleep, timeout};
 
 /// How long a needed node stays at least, because the order to shut down reaches some machines later.
 const STAY_TIME_MIN: Duration = Duration::from_secs(5);
+/// How long a needed node waits for the mounts of other machines.
 const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long another node may take to close its notice.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns the node's
-/// notice, which the caller must close after the node has ended.
+/// Wait until no other shutdown needs this node. If a majority remains without the node, this returns the node's
+/// notice, which the caller must close after the node has ended. `None`: the notice is closed already, or could not be
+/// opened.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     let notice = remote.proxy(&Notice::Node(node).purpose());
     notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
@@ -34,7 +40,7 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
         return Some(notice);
     }
 
-    // The majority needs this node.
+    // The majority needs this node. Give the other machines time to open their notices, and then wait for their mounts.
     sleep(STAY_TIME_MIN).await;
     let mounts_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Mounts(_)));
     let waited = timeout(STAY_TIME_MAX, mounts_end).await;
@@ -43,8 +49,8 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     }
     notice.close().await;
 
-    // The other nodes need the majority to close their notices, which would otherwise remain until after the next
-    // start.
+    // Stay until the other nodes have closed their notices too, which needs a majority. A notice that stays open would
+    // outlast the next start of the cluster. Another node may have just begun its own `STAY_TIME_MIN`.
     let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)));
     let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, nodes_end).await;
     None
@@ -52,12 +58,13 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
 
 /// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
-    // The notices come first: a node that has closed its notice by now does not respond afterwards.
+    // Read the notices before asking the nodes. A node that the majority can spare closes its notice only after it has
+    // ended. So such a node either has a notice here, or does not respond below.
     let notices = all_notices(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;
-    // Only a node's own notice counts. A node whose services are still stopping will ask the same question later, and
-    // will stay if it is needed.
+    // A node counts as leaving only if it has a `Notice::Node`. If just the services of its machine are stopping, that
+    // node will make this same check later, and will stay if it is needed.
     for report in &mut reports {
         report.shutting_down = notices.contains(&Notice::Node(report.id));
     }

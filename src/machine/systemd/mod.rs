@@ -1,11 +1,12 @@
-//! What the units of the package run, so that a boot, a killed mount and a shutdown need no operator.
+//! The code that the systemd units of keelfs's package run, so that a boot, a killed mount and a shutdown need no
+//! operator.
 //!
-//! * At boot, the [`generator`] makes containers and listed services start after the mount.
+//! * At boot, the [`generator`] makes containers, and the services in `/etc/keelfs/containers`, start after the mount.
 //! * While the machine runs, [`remount`] replaces a mount of `/etc/fstab` whose process was killed.
 //! * At shutdown, [`shutdown`] keeps the mounts and the node up until the services have saved their data.
 //!
-//! Decision: the lines of `/etc/fstab` and the units of other services stay as their administrator wrote them. So an
-//! upgrade of the package is enough for an existing machine.
+//! Decision: keelfs edits neither the lines of `/etc/fstab` nor the units of other services for this. All of it comes
+//! with the package, so an existing machine gets it by an upgrade alone.
 
 pub mod generator;
 mod majority;

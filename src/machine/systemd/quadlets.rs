@@ -1,15 +1,17 @@
-//! Finds the quadlets that use a mount, so that the generator can order their services after it. A *quadlet* is a file
-//! from which Podman generates a service: see podman-systemd.unit(5).
+//! Finds the quadlets that use a mount, so that keelfs's systemd generator can order their services after the mount. A
+//! *quadlet* is a file from which Podman generates a service: see podman-systemd.unit(5).
 //!
-//! Podman has no daemon that could wait for the mount. And the `RequiresMountsFor=` of a quadlet has no effect on a
-//! node, whose mount has no unit at boot.
+//! With Docker, it is enough to start the daemon after the mount. Podman has no daemon, so each service needs that
+//! order itself. `RequiresMountsFor=` in a quadlet does not help on a node, because the node's mount has no unit at
+//! boot.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const DIRECTORIES: [&str; 3] = ["/run/containers/systemd", "/etc/containers/systemd", "/usr/share/containers/systemd"];
 
-/// The services of the quadlets that name one of these mount points, or a quadlet that does, such as that of a volume.
+/// The services of the quadlets that use one of these mount points. The use may be indirect: `web.container` names
+/// `data.volume`, and that quadlet names the mount point.
 pub fn services_using(points: &[PathBuf]) -> Vec<String> {
     let files = DIRECTORIES.iter().flat_map(|directory| files_below(Path::new(directory)));
     let mut unmatched: Vec<Quadlet> = files.filter_map(|file| Quadlet::read(&file)).collect();
@@ -41,7 +43,7 @@ impl Quadlet {
         self.text.lines().any(|line| !line.trim_start().starts_with(['#', ';']) && line.contains(word))
     }
 
-    /// The name of the generated service. `None`: the quadlet runs no container, as that of a volume.
+    /// The name of the generated service. `None`: the quadlet runs no container; it may describe a volume, for example.
     fn service(&self) -> Option<String> {
         let stem = self.file_name.strip_suffix(".container").or(self.file_name.strip_suffix(".kube"))?;
         let chosen = self.text.lines().find_map(|line| line.trim().strip_prefix("ServiceName="));
@@ -50,9 +52,10 @@ impl Quadlet {
 }
 
 fn files_below(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let is_directory = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     entries
+        .filter_map(Result::ok)
         .flat_map(|entry| if is_directory(&entry) { files_below(&entry.path()) } else { vec![entry.path()] })
         .collect()
 }

@@ -1,5 +1,7 @@
-//! Mounts the lines of `/etc/fstab` again after the process of their mount was killed. systemd does not notice that,
-//! because the dead mount stays in the kernel's table. A node starts its own mount again, but not the bind mounts.
+//! Mounts the lines of `/etc/fstab` again after the process of their mount was killed.
+//!
+//! systemd does not notice the kill, because the dead mount stays in the kernel's table. A node replaces its own dead
+//! mount, but not the bind mounts of fstab that show parts of it. So `keelfs-remount.service` runs [`watch`].
 
 use crate::fuse::table::mounted_at;
 use crate::machine::error::ExitResult;
@@ -17,18 +19,19 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Checks all lines of fstab again and again, until the process is ended.
 pub fn watch() -> ExitResult {
-    let mut removed = BTreeSet::new();
-    let mut closed = BTreeSet::new();
+    let mut awaiting_mount = BTreeSet::new();
+    let mut closed_binds = BTreeSet::new();
     loop {
         for line in fstab::lines() {
-            // A bind mount may be missing after the next boot, and has no process that would close the directory under
-            // it to programs (see `mount::guard`). So do that here, once.
+            // While nothing is mounted, as after the next boot, programs must not write to the local directory under a
+            // mount point. The process of a mount prevents that by *closing* the directory: it makes it inaccessible. A
+            // bind mount has no process, so close its directory here, once.
             let is_mounted_bind = line.is_bind() && points::found(&line.target) == Found::Ours;
-            if is_mounted_bind && !closed.contains(&line.target) {
-                closed.insert(line.target.clone());
+            if is_mounted_bind && !closed_binds.contains(&line.target) {
+                closed_binds.insert(line.target.clone());
                 close_directory(&line.target);
             }
-            if let Err(why) = repair(&line, &mut removed) {
+            if let Err(why) = repair(&line, &mut awaiting_mount) {
                 tracing::warn!("cannot mount {} again: {why}", line.target.display());
             }
         }
@@ -36,20 +39,22 @@ pub fn watch() -> ExitResult {
     }
 }
 
-/// Unmounts the mount of this line if it is dead, and has systemd mount it again. `removed` has the dead mounts that
-/// are not replaced yet. What a user has unmounted is not among them, and so stays unmounted.
-fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>) -> ExitResult {
+/// Unmounts the mount of this line if it is dead, and has systemd mount it again.
+///
+/// `awaiting_mount` has the mount points that this function has unmounted, and where no new mount has appeared yet.
+/// Only these are mounted again, so that a mount that a user has unmounted stays unmounted.
+fn repair(line: &FstabLine, awaiting_mount: &mut BTreeSet<PathBuf>) -> ExitResult {
     let target = &line.target;
     if is_dead(target) && has_source(line) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
         close_directory(target);
         points::detach(target, Unmount::Lazy)?;
-        removed.insert(target.clone());
+        awaiting_mount.insert(target.clone());
     }
     if points::found(target) != Found::Nothing {
-        removed.remove(target);
+        awaiting_mount.remove(target);
     }
-    if removed.contains(target) && has_source(line) {
+    if awaiting_mount.contains(target) && has_source(line) {
         manager::begin_mount(target)?;
     }
     Ok(())
@@ -62,8 +67,8 @@ fn close_directory(target: &Path) {
     }
 }
 
-/// Whether the mount's process has ended. A mount whose process is known to run gets no request, because that would
-/// keep its lease alive.
+/// Whether the mount's process has ended. A running process announces itself through a socket. Only a mount without
+/// such an announcement is probed by a request, because regular requests would keep the lease of an idle mount alive.
 fn is_dead(target: &Path) -> bool {
     let suspect = mounted_at(target).filter(|mount| mount.is_ours() && !is_announced(mount));
     suspect.is_some_and(|mount| probe::health_on(target, mount.device_numbers()) == Health::Dead)

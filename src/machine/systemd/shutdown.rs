@@ -1,8 +1,12 @@
 //! The order of a shutdown: services stop, then the mounts send their last changes and close their sessions, then the
 //! node stops. The network is up until the end.
 //!
-//! This runs from the first moment of the shutdown, because no unit is ordered after `keelfs-shutdown.service`. systemd
-//! stops the node, the mounts of fstab and the network only when this has ended.
+//! This is the stop command of `keelfs-shutdown.service`. systemd stops units in the reverse order of their start. No
+//! unit starts after this one, so this command runs from the first moment of the shutdown. And this unit starts after
+//! the node, the mounts of fstab and the network, so systemd stops those only when this command has ended.
+//!
+//! Other machines may shut down at the same time, while our services still need a majority to save their data. So this
+//! machine opens a *notice*: a session whose label asks the nodes of other machines to stay (see `majority`).
 //!
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
@@ -25,8 +29,8 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// How long all services may take to stop. Each has its own limit too. All steps must fit into the 29 minutes of the
-/// unit, because systemd forces the power off after 30.
+/// How long all services may take to stop. Each has its own limit too. All steps together must fit into the 29 minutes
+/// that this unit may take to stop, because systemd forces the power off after 30.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(17 * 60);
 /// How long a container, a mount or the node may take to end: the default of systemd for a service.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(90);
@@ -37,9 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// between the end of one stop and the start of the next.
 const QUIET_CHECKS: u32 = 3;
 
-/// Runs the steps of a shutdown. `own_keys` finds the certificate directory for a line of fstab that names none.
+/// Runs the steps of a shutdown. If a line of fstab names no certificate directory, `own_keys` finds one for its nodes.
 pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult {
-    // The unit also stops when the package is removed, or on the order of a user.
+    // The unit also stops when the package is removed, or on the order of a user. Then the mounts must stay.
     match ask(manager::is_shutting_down).await {
         Ok(true) => {}
         Ok(false) => return Ok(()),
@@ -50,7 +54,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
         }
     }
 
-    // Ask the nodes of other machines to stay until our mounts have ended: see `majority`.
+    // Open the notices, which ask the nodes of other machines to stay until our mounts have ended.
     let notices = notices(own_keys);
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
@@ -61,13 +65,14 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
         Err(_) => tracing::warn!("services are still stopping: the mounts end without them"),
     }
 
-    // This has a time limit of its own, because examining a process can block if it waits for a file system.
+    // End the programs that have outlived their services and still use a mount. `survivors::end` has a time limit, but
+    // needs a second one around it: examining a process can block if that process waits for a file system.
     let ended = timeout(PROCESS_TIMEOUT + QUESTION_TIMEOUT, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await;
     if ended.is_err() {
         tracing::warn!("cannot find all programs that still use the mounts: the mounts end without them");
     }
 
-    // End the mounts by a signal, because umount(8) would not wait until the process has sent its queue.
+    // End the mounts by a signal, because umount(8) would not wait until a mount has sent its queued changes.
     end_all(&Daemon::all(&Service::AnyMount), "mount");
     join_all(notices.iter().map(Proxy::close)).await;
     stop_node().await;
@@ -94,7 +99,7 @@ fn sync_mounts() {
     }
 }
 
-/// The notices that this machine's mounts still need a cluster: one for each mount of fstab, and one for the node.
+/// The proxies for the notices, not yet opened: one for each mount of fstab, and one for the cluster of the node.
 fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
@@ -151,8 +156,11 @@ fn end(process: &Daemon, kind: &str) {
     }
 }
 
-/// Stops the node once no other machine needs it. That is not left to systemd, because the node's notice and a VPN must
-/// outlive the node.
+/// Stops the node once no other machine needs it for a majority.
+///
+/// The node has a notice of its own, which tells the other nodes not to count on it. If the cluster continues, that
+/// notice must stay open until the node has ended, and a VPN to the other nodes must stay up as long. That is why this
+/// command stops the node, and does not leave that to systemd.
 async fn stop_node() {
     let Some(process) = node_process().await else { return };
     let notice = wait_until_spare().await.unwrap_or_else(|why| {
@@ -177,6 +185,7 @@ async fn node_process() -> Option<Daemon> {
     }
 }
 
+/// Waits until no other machine needs this node. Returns the node's notice, if the caller must still close it.
 async fn wait_until_spare() -> ExitResult<Option<Proxy>> {
     let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
     let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;

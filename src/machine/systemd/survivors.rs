@@ -1,7 +1,9 @@
-//! Ends the programs that still use a mount when the services have stopped: containers that outlive their engine, as
-//! under k3s or Docker's live-restore, and what a service with `KillMode=process` leaves behind.
+//! At shutdown, ends the programs that still use a mount when the services have stopped: containers that outlive their
+//! engine, as under k3s or Docker's live-restore, and the processes that a service with `KillMode=process` leaves
+//! behind.
 //!
-//! systemd sends them the same signals, but only after all units have stopped, when the mounts are gone.
+//! systemd would send these programs the same signals, but only after all units have stopped. By then the mounts are
+//! gone, and the programs could no longer save their data.
 
 use crate::machine::host::mount_table::MountTable;
 use crate::machine::host::mount_users::{self, MountUser};
@@ -12,7 +14,8 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Sends SIGTERM to the remaining users of the mounts, and SIGKILL to those that are left after `limit`.
+/// Sends SIGTERM to the remaining users of the mounts, and SIGKILL to those that are left after `limit`. The processes
+/// of services that still run are spared.
 pub fn end(limit: Duration) {
     let deadline = Instant::now() + limit;
     let all_users = users(&BTreeSet::new());
@@ -42,8 +45,8 @@ fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     users
 }
 
-/// The services of these processes that still run. Such a service is ordered to stop later, and the mounts may need it:
-/// a VPN is an example. If systemd does not answer, all count as running.
+/// The names of the services that contain these processes, and that still run. systemd stops such a service later, and
+/// the mounts may need it until then, as they need a VPN. If systemd does not answer, all services count as running.
 fn running_services(users: &[MountUser]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = users.iter().filter_map(MountUser::service).map(String::from).collect();
     match units::show(&Vec::from_iter(names.iter().cloned())) {
