@@ -1,4 +1,4 @@
-//! The arguments of `cluster`.
+//! The arguments of `cluster`, which runs all nodes of a cluster on this machine, for trying keelfs out.
 
 use super::values::{MountAt, SignalName};
 use crate::machine::cluster::directory::NodeSelection;
@@ -54,6 +54,7 @@ pub struct StartArgs {
     /// Mount nothing
     #[arg(long)]
     pub no_mount: bool,
+    // The three base ports end at 65,528, so that node 7 still gets a valid port.
     /// Node N listens on P+N [default: 7700]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_528))]
     pub base_port: Option<u16>,

@@ -24,7 +24,8 @@ pub struct LockArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub ttl: Duration,
     /// Create this file of the tree with this content, for as long as the lock is held
-    #[arg(long, value_name = "FILE=VALUE", value_parser = OsStringValueParser::new().try_map(|text| pair(&text)))]
+    #[arg(long, value_name = "FILE=VALUE")]
+    #[arg(value_parser = OsStringValueParser::new().try_map(|text| path_and_value(&text)))]
     pub publish: Vec<(GivenPath, OsString)>,
     #[command(flatten)]
     pub remote: RemoteArgs,
@@ -63,15 +64,21 @@ pub struct TxnArgs {
 #[derive(Debug)]
 pub struct TxnItems(pub Vec<TxnItem>);
 
-/// One option of `txn`. `P` names a file of the tree: first as it was given, and later by its resolved path. A
-/// `PathBuf` is a local file.
+/// One option of `txn`, with its value. `P` is a path of a file in the cluster: a [`GivenPath`] as the user has typed
+/// it, or later the resolved path in the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnItem<P = GivenPath> {
+    /// `--if`: the file must have this version.
     IfVersion(P, u64),
+    /// `--if-token`: the file's lock must still be held with this fencing token.
     IfToken(P, u64),
+    /// `--write`: the file gets the content of this local file.
     Write(P, PathBuf),
+    /// `--mv`: the old path, and the new one.
     Rename(P, P),
+    /// `--rm`
     Remove(P),
+    /// `--read`: the file is copied to this local file.
     Read(P, PathBuf),
 }
 
@@ -114,26 +121,26 @@ const TXN_OPTIONS: [TxnOption; 6] = [
         name: "if",
         value_name: "PATH=VERSION",
         help: "Only if the file has this version; 0: it must not exist",
-        parse: |text| numbered(text).map(|(path, version)| TxnItem::IfVersion(path, version)),
+        parse: |text| path_and_number(text).map(|(path, version)| TxnItem::IfVersion(path, version)),
     },
     TxnOption {
         name: "if-token",
         value_name: "PATH=TOKEN",
         help: "Only if the exclusive lock with this token is still held on the file",
-        parse: |text| numbered(text).map(|(path, token)| TxnItem::IfToken(path, token)),
+        parse: |text| path_and_number(text).map(|(path, token)| TxnItem::IfToken(path, token)),
     },
     TxnOption {
         name: "write",
         value_name: "PATH=FILE",
         help: "Give PATH the content of a local file (-: standard input), and its mode if PATH is new",
-        parse: |text| pair(text).map(|(path, file)| TxnItem::Write(path, file.into())),
+        parse: |text| path_and_value(text).map(|(path, file)| TxnItem::Write(path, file.into())),
     },
     TxnOption {
         name: "mv",
         value_name: "FROM=TO",
         help: "Rename, and replace what is at TO",
         parse: |text| {
-            let (from, to) = pair(text)?;
+            let (from, to) = path_and_value(text)?;
             Ok(TxnItem::Rename(from, GivenPath::with_optional_slash(to.as_bytes())?))
         },
     },
@@ -147,7 +154,7 @@ const TXN_OPTIONS: [TxnOption; 6] = [
         name: "read",
         value_name: "PATH=FILE",
         help: "Instead of changing files: copy PATH to a local file, and print its version",
-        parse: |text| pair(text).map(|(path, file)| TxnItem::Read(path, file.into())),
+        parse: |text| path_and_value(text).map(|(path, file)| TxnItem::Read(path, file.into())),
     },
 ];
 
@@ -158,6 +165,7 @@ impl Args for TxnItems {
             let parser = OsStringValueParser::new().try_map(move |text| parse(&text));
             Arg::new(name).long(name).value_name(value_name).help(help).action(ArgAction::Append).value_parser(parser)
         });
+        // `txn` either reads or changes files, so `--read` excludes all other options.
         let others = names.into_iter().filter(|name| *name != "read");
         command.args(options).mut_arg("read", |read| read.conflicts_with_all(others))
     }
@@ -169,6 +177,7 @@ impl Args for TxnItems {
 
 impl FromArgMatches for TxnItems {
     fn from_arg_matches(matches: &ArgMatches) -> Result<TxnItems, clap::Error> {
+        // clap groups the values by option. Collect them with their positions in the command line, and sort by those.
         let mut items = Vec::new();
         for TxnOption { name, .. } in TXN_OPTIONS {
             if let (Some(positions), Some(values)) = (matches.indices_of(name), matches.get_many::<TxnItem>(name)) {
@@ -185,8 +194,8 @@ impl FromArgMatches for TxnItems {
     }
 }
 
-/// `PATH=VALUE`, split at the first `=` without a backslash before it.
-fn pair(text: &OsStr) -> Result<(GivenPath, OsString), String> {
+/// Parses `PATH=VALUE`. The path ends at the first `=`, except that `\=` stands for a `=` within the path.
+fn path_and_value(text: &OsStr) -> Result<(GivenPath, OsString), String> {
     let mut path = Vec::new();
     let mut rest = text.as_bytes();
     loop {
@@ -205,9 +214,9 @@ fn pair(text: &OsStr) -> Result<(GivenPath, OsString), String> {
     }
 }
 
-/// `PATH=NUMBER`
-fn numbered(text: &OsStr) -> Result<(GivenPath, u64), String> {
-    let (path, value) = pair(text)?;
+/// Parses `PATH=NUMBER`.
+fn path_and_number(text: &OsStr) -> Result<(GivenPath, u64), String> {
+    let (path, value) = path_and_value(text)?;
     let number = value.to_str().and_then(|digits| digits.trim().parse().ok());
     Ok((path, number.ok_or_else(|| format!("{value:?} is not a number"))?))
 }

@@ -1,8 +1,8 @@
 //! The arguments of `cp`: a path in the tree begins with a colon, as in `:/projects`, and all others are on this
 //! machine.
 //!
-//! The colon is that of `scp HOST:PATH` and `keelfs mount NODES:/PATH`, without the host: which cluster it is depends
-//! on `--node`, as for all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local
+//! The syntax is that of `scp HOST:PATH` and `keelfs mount NODES:/PATH`, but without the host: `--node` selects the
+//! cluster, as in all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local
 //! name.
 
 use crate::client::TreePath;
@@ -32,7 +32,7 @@ impl Endpoint {
     }
 }
 
-/// For messages on standard error, as it would be given as an argument.
+/// Formats the endpoint for messages on standard error, in the syntax of the arguments.
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -46,10 +46,10 @@ impl fmt::Display for Endpoint {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyPath {
     pub endpoint: Endpoint,
-    /// The argument ends with a slash or a dot, so it can only be a directory.
+    /// The argument ends with a slash, or with the name `.` or `..`, so it can only be a directory.
     pub is_directory: bool,
-    /// The name that a copy gets in another directory. `None` for `.`, `DIR/.` and the root: only the contents are
-    /// copied.
+    /// The name that the file gets if it is copied into a directory. `None` for `.`, `DIR/.`, `DIR/..` and the root:
+    /// then only the entries are copied.
     pub name: Option<Vec<u8>>,
 }
 
@@ -63,23 +63,29 @@ impl CopyPath {
                     shown(bytes)
                 )
             })?),
-            None => Endpoint::Local(local(bytes)?),
+            None => Endpoint::Local(parse_local(bytes)?),
         };
-        let last = bytes.rsplit(|byte| matches!(byte, b'/' | b':')).next().unwrap_or_default();
+
+        // The parsed paths ignore a final `/` or `/.`, so look at the end of the argument itself. A colon separates
+        // like a slash here, so `/tmp/a:` counts as a directory, as `/tmp/a/` does.
+        let last_part = bytes.rsplit(|byte| matches!(byte, b'/' | b':')).next().unwrap_or_default();
+        let is_directory = matches!(last_part, b"" | b"." | b"..");
         let name = match &endpoint {
-            _ if last == b"." => None,
+            _ if last_part == b"." => None,
             Endpoint::Local(path) => path.file_name().map(|name| name.as_bytes().to_vec()),
             Endpoint::Tree(path) => path.split().map(|(_, name)| name.to_vec()),
         };
-        Ok(CopyPath { endpoint, is_directory: matches!(last, b"" | b"." | b".."), name })
+        Ok(CopyPath { endpoint, is_directory, name })
     }
 }
 
 /// Parses a local path. A colon before the first slash is refused, because that looks like `HOST:PATH`.
-fn local(bytes: &[u8]) -> Result<PathBuf, String> {
-    let first = bytes.split(|byte| *byte == b'/').next().unwrap_or_default();
-    match first.iter().position(|byte| *byte == b':') {
-        _ if bytes.is_empty() => Err("a path cannot be empty".into()),
+fn parse_local(bytes: &[u8]) -> Result<PathBuf, String> {
+    if bytes.is_empty() {
+        return Err("a path cannot be empty".into());
+    }
+    let before_slash = bytes.split(|byte| *byte == b'/').next().unwrap_or_default();
+    match before_slash.iter().position(|byte| *byte == b':') {
         Some(colon) => Err(format!(
             "for the cluster, use --node {} and the path :{}; for a local file, use ./{}",
             shown(&bytes[..colon]),

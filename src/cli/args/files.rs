@@ -1,4 +1,4 @@
-//! The arguments of the subcommands on files.
+//! The arguments of the subcommands that use single files without a mount, such as `read`, `write`, `ls` and `rm`.
 
 use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
@@ -6,6 +6,7 @@ use crate::cli::args::values::Ttl;
 use clap::Args;
 use std::path::PathBuf;
 
+// One path, and the flags that select its cluster. Several structs below include this as their field `at`.
 #[derive(Debug, Args)]
 pub struct PathArgs {
     /// /dir/name from the root of the tree, or a relative path into a mount
@@ -92,6 +93,7 @@ pub struct CasArgs {
     pub content: ContentArgs,
 }
 
+// What `write` and `cas` share.
 #[derive(Debug, Args)]
 pub struct ContentArgs {
     /// File with the content; `-` is standard input

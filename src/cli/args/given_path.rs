@@ -19,11 +19,17 @@ pub enum GivenPath {
 }
 
 impl GivenPath {
+    /// Parses an absolute path as a path in the tree, and any other as a local path. A colon may precede an absolute
+    /// path, because that is how `keelfs cp` marks paths in the tree.
     pub fn new(text: &[u8]) -> Result<GivenPath, String> {
-        match text.strip_prefix(b":").unwrap_or(text) {
-            path @ [b'/', ..] => TreePath::new(path).map(GivenPath::Tree).map_err(|why| why.to_string()),
-            _ if text.is_empty() => Err("the path is empty".into()),
-            _ => Ok(GivenPath::Local(OsStr::from_bytes(text).into())),
+        if text.is_empty() {
+            return Err("the path is empty".into());
+        }
+        let without_colon = text.strip_prefix(b":").unwrap_or(text);
+        if without_colon.starts_with(b"/") {
+            TreePath::new(without_colon).map(GivenPath::Tree).map_err(|why| why.to_string())
+        } else {
+            Ok(GivenPath::Local(OsStr::from_bytes(text).into()))
         }
     }
 
@@ -33,6 +39,7 @@ impl GivenPath {
         let with_slash = TreePath::new(&[b"/", text].concat());
         Ok(match (given, with_slash) {
             (GivenPath::Local(typed), Ok(from_root)) => GivenPath::Either(from_root, typed),
+            // The path is absolute, or contains `..`, which only a local path may. Either way it has one meaning.
             (given, _) => given,
         })
     }

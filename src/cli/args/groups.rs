@@ -21,9 +21,11 @@ pub fn with_groups(command: Command) -> Command {
     // In a format string, `{style}` turns a style on, and `{style:#}` turns it off.
     let heading = *command.get_styles().get_header();
     let literal = *command.get_styles().get_literal();
+
+    // `{about}`, `{usage}`, `{options}` and the like are placeholders, which clap fills in when it prints the help.
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (job, names) in GROUPS {
-        let _ = writeln!(text, "\n{heading}{job}:{heading:#}");
+    for (title, names) in GROUPS {
+        let _ = writeln!(text, "\n{heading}{title}:{heading:#}");
         for name in names.split(' ') {
             let about = command.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
             let _ = writeln!(text, "  {literal}{name:<10}{literal:#}{about}");

@@ -1,4 +1,4 @@
-//! The arguments of `keys`.
+//! The arguments of `keys`, which creates and revokes certificates.
 
 use crate::client::TreePath;
 use clap::Args;
@@ -50,6 +50,7 @@ pub struct ClientArgs {
     pub read_only: bool,
 }
 
+// What `keys node` and `keys client` share.
 #[derive(Debug, Args)]
 pub struct IssueArgs {
     /// The CA's directory, created by `keelfs keys create`

@@ -1,4 +1,4 @@
-//! The arguments of `join`, `leave` and `member`.
+//! The arguments of the subcommands that change the members of a cluster: `member`, `join`, `leave` and `recover`.
 
 use super::remote::RemoteArgs;
 use super::serve::LocalArgs;

@@ -1,4 +1,7 @@
 //! The arguments of `mount` and `umount`.
+//!
+//! The hidden flags are not for users. keelfs sets them when it starts a process for a mount, or when it translates the
+//! command line of mount(8).
 
 use crate::machine::host::export::{Export, TLS_OPTION};
 use clap::Args;
@@ -111,7 +114,7 @@ impl MountArgs {
         self.source.clone().unwrap_or_else(|| self.export.to_string())
     }
 
-    /// The certificate directory: from `--tls`, or else from `-o`, because fstab has only options.
+    /// The certificate directory: from `--tls`, or else from the last `-o tls=DIR`, because fstab has only options.
     pub fn keys_directory(&self) -> Option<&Path> {
         let option = self.options.iter().rev().find_map(|arg| arg.strip_prefix(TLS_OPTION)).map(Path::new);
         self.tls.as_deref().or(option)

@@ -1,4 +1,4 @@
-//! The arguments of the subcommands that take paths on a mount.
+//! The arguments of `update` and `sync`. These subcommands work through a mount, so their paths are local paths.
 
 use super::values::{Ttl, duration};
 use clap::Args;

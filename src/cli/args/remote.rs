@@ -1,4 +1,4 @@
-//! The arguments that select a cluster.
+//! The arguments that select a cluster, which all subcommands that talk to one share. `cli::find` interprets them.
 
 use crate::net::NodeList;
 use clap::Args;

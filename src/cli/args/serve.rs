@@ -1,4 +1,4 @@
-//! The arguments of `init` and `serve`.
+//! The arguments of `init`, `serve` and `reload`, and [`LocalArgs`], with which a subcommand names this machine's node.
 
 use super::values::MemberAt;
 use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
@@ -96,6 +96,7 @@ pub struct ServeArgs {
     pub own_session: bool,
 }
 
+/// Parses `--rewrite`, which turns defragmentation on or off. `always` is for tests, so the help does not mention it.
 fn rewriting(text: &str) -> Result<Rewriting, String> {
     match text {
         "on" => Ok(Rewriting::On),

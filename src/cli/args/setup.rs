@@ -8,6 +8,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The longest name of a certificate.
 const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! The arguments of `systemd`.
+//! The arguments of `systemd`, a hidden subcommand. Users do not type it: systemd runs it, from the package's files.
 
 use std::path::PathBuf;
 

@@ -18,7 +18,7 @@ impl ValueParserFactory for TreePath {
     }
 }
 
-/// `NODE=PATH`
+/// `NODE=PATH` in `cluster start --mount`: a node of the cluster on this machine, and where to mount it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountAt {
     pub node: NodeId,
@@ -33,7 +33,7 @@ impl FromStr for MountAt {
     }
 }
 
-/// `NODE=ADDRESS`
+/// `NODE=ADDRESS` in `init --member`: the id and the address of a node of the new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAt {
     pub node: NodeId,
@@ -48,7 +48,7 @@ impl FromStr for MemberAt {
     }
 }
 
-/// Splits `NODE=VALUE`. `what` and `example` describe the value in the error message.
+/// Splits `NODE=VALUE`. The ids of nodes begin at 1. `what` and `example` describe the value in the error message.
 fn node_and<'t>(text: &'t str, what: &str, example: &str) -> Result<(NodeId, &'t str), String> {
     let usage = || format!("expected NODE={what}, as in {example}");
     let (id, rest) = text.split_once('=').ok_or_else(usage)?;
@@ -64,13 +64,14 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// The address, `HOST:PORT`, of a service that has no default port.
 pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
-    // The parser adds the nodes' default port to an address without one, which then ends differently.
+    // The parser adds the nodes' default port to an address without one. So the text has a port of its own if its part
+    // after the last colon is still the same after parsing.
     let completed = text.parse::<NodeAddress>()?.to_string();
     let has_port = completed.rsplit(':').next() == text.trim().rsplit(':').next();
     if has_port { address(text) } else { Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")) }
 }
 
-/// A time to live, in nanoseconds; 0 clears it.
+/// A time to live, in nanoseconds. 0 means that the file does not expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ttl {
     pub ns: u64,
