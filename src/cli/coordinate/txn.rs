@@ -6,7 +6,7 @@
 use super::watch::escaped;
 use crate::cli::access::{self, Change};
 use crate::cli::args::{GivenPath, RemoteArgs, TxnArgs, TxnItem, TxnItems};
-use crate::cli::files::ttl::warn_of_removal;
+use crate::cli::files::ttl::warn_of_removed_expiries;
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, Transaction, TreePath};
@@ -40,6 +40,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
 
     let (remote, items) = resolve_items(&args.remote, given_items).await?;
     let Prepared { transaction, targets, reads } = prepare(&items)?;
+
     let run = async |tree: &Client| {
         check_paths(tree, &items).await?;
         if reads.is_empty() {
@@ -58,7 +59,8 @@ async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Re
 
     let mut resolved = Vec::new();
     for item in items {
-        // `paths` has the order in which `map` visits the given paths.
+        // Pair each given path with its resolved path, for the checks that need both. `paths` has the order in which
+        // `map` visits the given paths, so the next one is always the first.
         let with_both_forms = item.map(|given| (given, paths.remove(0)));
         Box::pin(check_given(&remote, &with_both_forms)).await?;
         resolved.push(with_both_forms.map(|(_, path)| path));
@@ -66,6 +68,7 @@ async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Re
     Ok((remote, resolved))
 }
 
+/// Builds the transaction from the options, and loads the local files of `--write`. This does not contact the cluster.
 fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
     let mut transaction = Transaction::new();
     let mut targets = Vec::new();
@@ -112,12 +115,16 @@ async fn commit(
 ) -> ExitResult {
     let transaction = transaction.with_umask_of(tree).await?;
     let written = items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
-    let committed = warn_of_removal(tree, written, Box::pin(tree.commit(&transaction))).await?;
+    // A write removes the expiry of its file, which the user may not expect.
+    let committed = warn_of_removed_expiries(tree, written, Box::pin(tree.commit(&transaction))).await?;
+
+    // The result has a version for each target, or 0 if the target does not exist after the transaction.
     let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();
     show(Some(committed.index), &files, output)
 }
 
-/// The checks that depend on how a path was given.
+/// The checks for paths that the user has given as local paths: the mount must allow the change, and the path must mean
+/// the same file on this machine as in the tree. Each path of `item` comes as it was given, and as it was resolved.
 async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> ExitResult {
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
@@ -150,8 +157,8 @@ async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     Ok(())
 }
 
-/// The content of a local file. A longer file is cut off one byte after `bytes_max`, which is enough for the
-/// transaction to be refused as too large.
+/// The content of a local file, or of standard input for `-`. At most `bytes_max + 1` bytes are read: the one extra
+/// byte is enough for the transaction to be refused as too large.
 fn load(file: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
     let source: Box<dyn Read> = if file == "-" { Box::new(stdin()) } else { Box::new(File::open(file)?) };
     let mut contents = Vec::new();
@@ -171,14 +178,16 @@ async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> E
         let saved = save_beside(to, metadata.mode(), &contents.bytes);
         copies.push(saved.context(|| format!("cannot write {}", to.display()))?);
     }
-    for (copy, to) in copies {
-        modes::install(copy, &to).context(|| format!("cannot write {}", to.display()))?;
+    for (copy, target) in copies {
+        modes::install(copy, &target).context(|| format!("cannot write {}", target.display()))?;
     }
+
     let versions = reads.iter().zip(&files).map(|((path, _), (_, contents))| (path, contents.version));
     show(None, &versions.collect::<Vec<_>>(), output)
 }
 
-/// Writes `bytes` durably to a hidden file. Returns that file, and the real path of `to`, which it is to replace.
+/// Writes `bytes` durably to a hidden file beside the local file `to`. Returns the hidden file, and the path that it is
+/// to replace, which is `to` with its links followed.
 fn save_beside(to: &Path, mode: u32, bytes: &[u8]) -> std::io::Result<(NamedTempFile, PathBuf)> {
     let target = modes::target(to)?;
     let mut copy = modes::copy_beside(&target, mode)?;

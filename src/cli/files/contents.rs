@@ -1,8 +1,11 @@
-//! `keelfs read`, `keelfs write` and `keelfs cas`.
+//! `keelfs read`, which prints a file, and `keelfs write` and `keelfs cas`, which replace the whole content of a file.
+//!
+//! `cas` (compare-and-swap) is a write on the condition that the file still has a given version. Version 0 stands for a
+//! file that does not exist.
 
 use super::input::Input;
 use super::stat::show_version;
-use super::ttl::{warn_of_removal, warn_of_snapshots};
+use super::ttl::{warn_of_removed_expiries, warn_of_snapshots};
 use crate::cli::access::{self, Change};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
@@ -13,7 +16,7 @@ use crate::machine::error::{Exit, ExitError, ExitResult};
 use serde_json::json;
 use std::time::Duration;
 
-/// The largest file that can be printed as JSON, which is one value and held in memory as a whole.
+/// The largest file that can be printed as JSON. The content is one JSON value, and so is held in memory as a whole.
 const JSON_BYTES_MAX: u64 = 64 << 20;
 
 /// `keelfs read`
@@ -27,6 +30,7 @@ pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> 
     remote.with_tree(read).await
 }
 
+/// Copies a file to standard output, until the file ends or the reader of the output does.
 async fn print(client: &Client, path: &TreePath) -> ExitResult {
     let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
     while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))? {
@@ -64,38 +68,39 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
-/// Replaces the content of a file. With a `version`, the file must have that version.
-async fn put(given: &GivenPath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
+/// Replaces the content of a file. With `if_version`, the file must have that version.
+async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, given).await?;
     access::check(remote, given, path, Change::Write).await?;
     let input = Input::open(&args.file)?;
     remote
         .with_tree(async |client| {
             paths::check_file(client, path).await?;
-            // A write without `--ttl` removes the file's expiry.
-            let may_lose_expiry = args.ttl.is_none().then_some(path);
-            let write = Box::pin(write_input(client, path, input, args, version, output));
-            warn_of_removal(client, may_lose_expiry, write).await?;
+            // A write without `--ttl` removes the file's expiry, which the user may not expect.
+            let may_lose_expiry = if args.ttl.is_none() { vec![path] } else { Vec::new() };
+            let write = Box::pin(write_input(client, path, input, args, if_version, output));
+            warn_of_removed_expiries(client, may_lose_expiry, write).await?;
             Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
             Ok(())
         })
         .await
 }
 
-/// Writes the file, and prints its version: the new one, or the current one if that is not `version`.
+/// Writes the file, and prints its new version. If the file does not have the version `if_version`, this prints its
+/// current version instead, and fails.
 async fn write_input(
     client: &Client,
     path: &TreePath,
     input: Input,
     args: &ContentArgs,
-    version: Option<u64>,
+    if_version: Option<u64>,
     output: Output,
 ) -> ExitResult {
     let mut options = WriteOptions::new();
     if let Some(ttl) = args.ttl {
         options = options.ttl(Duration::from_nanos(ttl.ns));
     }
-    if let Some(version) = version {
+    if let Some(version) = if_version {
         options = options.if_version(version);
     }
     let mode = client.new_mode(path, modes::of_source(&args.file)).await?;
@@ -103,7 +108,7 @@ async fn write_input(
     match client.write_from(path, input, options.mode(mode)).await {
         Ok(file) => show_version(output, path, file.version()),
         Err(error) => {
-            let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), version) else {
+            let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), if_version) else {
                 return Err(error.into());
             };
             show_version(output, path, current)?;
@@ -115,6 +120,7 @@ async fn write_input(
 /// Says why a compare-and-swap has failed. Version 0 stands for a file that does not exist.
 fn mismatch(wanted: u64, current: u64) -> String {
     match (wanted, current) {
+        // The current version is looked up after the refusal, so the file may be gone by then.
         (0, 0) => "it existed, and was removed since".into(),
         (0, _) => format!("it exists with version {current}, and version 0 requires that it does not"),
         _ => format!("its version is {current}, not {wanted}; it was changed in the meantime"),

@@ -1,4 +1,4 @@
-//! A file of this machine, or standard input, as the source of data.
+//! A file of this machine, or standard input, as the source of the data that `write`, `cp` or `restore` stores.
 
 use crate::machine::error::{Context, ExitResult};
 use crate::text::plain;
@@ -20,7 +20,7 @@ pub struct Input {
 }
 
 impl Input {
-    /// `-` is standard input.
+    /// Opens a file. The name `-` means standard input.
     pub fn open(file: &Path) -> ExitResult<Input> {
         if file == Path::new("-") {
             return Ok(Input { source: Box::new(stdin()), name: "standard input".into() });
@@ -30,20 +30,22 @@ impl Input {
     }
 }
 
-/// A read blocks the thread of the subcommand. That is harmless, because connections and the session have other
-/// threads.
+/// The read is not really asynchronous: it blocks the thread of the subcommand, as long as a pipe has no data. That is
+/// harmless, because other threads serve the connections to the nodes, and keep the session alive.
 impl AsyncRead for Input {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut std::task::Context, buffer: &mut ReadBuf) -> Poll<io::Result<()>> {
         loop {
             let wanted = buffer.remaining().min(READ_BYTES_MAX);
             match self.source.read(buffer.initialize_unfilled_to(wanted)) {
-                Ok(length) => buffer.advance(length),
+                Ok(length) => {
+                    buffer.advance(length);
+                    return Poll::Ready(Ok(()));
+                }
                 Err(why) if why.kind() == io::ErrorKind::Interrupted => continue,
                 Err(why) => {
                     return Poll::Ready(Err(io::Error::other(format!("cannot read {}: {}", self.name, plain(&why)))));
                 }
             }
-            return Poll::Ready(Ok(()));
         }
     }
 }

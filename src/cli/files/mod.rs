@@ -1,7 +1,8 @@
 //! The subcommands on the tree. They only translate between the command line and [`Client`](crate::client::Client).
 //!
-//! They use the cluster directly, without a mount. So anybody who can connect to a node may read and change
-//! everything; `access` only prevents mistakes. New files belong to the user who runs the subcommand.
+//! They use the cluster directly, so no kernel checks the permissions of files. Anybody who can connect to a node may
+//! read and change all that their certificate allows; `cli::access` only prevents mistakes. New files belong to the
+//! user who runs the subcommand.
 
 pub mod backup;
 pub mod contents;

@@ -1,4 +1,8 @@
-//! `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
+//! The subcommands on names: `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
+//!
+//! Each first lets [`resolve`] turn its arguments into a cluster and paths in the tree. If the user has named a file
+//! through a mount, [`access`] checks that this mount would allow the change. [`paths`] checks what slashes, dots and
+//! links in a path mean.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -21,8 +25,8 @@ pub async fn ls(LsArgs { path, snapshot, remote }: LsArgs, output: Output) -> Ex
     let client = &paths::tree(&remote.tree().await?, snapshot).await?;
     let entries = list(client, path).await?;
     if output.json {
-        return output
-            .show(&entries.iter().map(|(path, file)| entry_json(path, file)).collect::<Vec<_>>(), String::new);
+        let objects: Vec<_> = entries.iter().map(|(path, file)| entry_json(path, file)).collect();
+        return output.show(&objects, String::new);
     }
     for (_, name) in entries.iter().filter_map(|(path, _)| path.split()) {
         output.print_text(&for_stdout(name))?;
@@ -35,7 +39,7 @@ fn entry_json(path: &TreePath, file: &Metadata) -> serde_json::Value {
     with_path(path, object)
 }
 
-/// The entries of a directory, or a file itself.
+/// The entries of the directory at `path`. If that is another kind of file, the list has only this file, as in ls(1).
 async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Metadata)>> {
     let real = &paths::followed_above(client, "list", path).await?;
     match client.read_dir(real).await {
@@ -60,11 +64,12 @@ pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -
 /// `mkdir --parents`. If the user gives an absolute local path, such as `/srv/shared/a`, this would silently create the
 /// mount point's path `/srv/shared` in the tree. So such a path is refused, unless the tree has that directory already.
 async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
-    if matches!(given, GivenPath::Tree(_))
-        && let Some(found) = MountedPath::if_known(path.as_ref())
-        && let Err(error) = client.metadata(&found.mount.entry.path).await
-    {
-        return Err(error.during("create", path).and("a path of the tree does not contain the mount point").into());
+    let is_absolute = matches!(given, GivenPath::Tree(_));
+    if is_absolute && let Some(as_local_path) = MountedPath::if_known(path.as_ref()) {
+        let mount_point = &as_local_path.mount.entry.path;
+        if let Err(error) = client.metadata(mount_point).await {
+            return Err(error.during("create", path).and("a path of the tree does not contain the mount point").into());
+        }
     }
     Ok(client.create_dir_all(path).await?)
 }
@@ -73,8 +78,10 @@ async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
     let from = &paths[0];
+    // The target as the user has named it. If it is a directory, the file's new path `to` is inside it.
     let named = &paths[1];
     Box::pin(resolve::check_target(&remote, &args.from, from, &args.to, "use mv(1)")).await?;
+
     let rename = async |client: &Client| {
         let to = new_path(client, from, named).await?;
         Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
@@ -94,6 +101,8 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
+        // `named` is a symbolic link to a directory. The user probably means that directory, but the file would replace
+        // the link.
         (Ok(_), Some(_))
             if leads_to_directory(named).await == Some(true) && leads_to_directory(from).await == Some(false) =>
         {
@@ -130,10 +139,11 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
-        // A client whose certificate may only read is refused even if the file is missing. Report the missing file
-        // first.
+        // A client whose certificate may only read is refused even if the file is missing. If the file cannot be found,
+        // report that instead of the refusal.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            Err(client.metadata(path).await.err().unwrap_or(error).during("remove", path))
+            let lookup_error = client.metadata(path).await.err();
+            Err(lookup_error.unwrap_or(error).during("remove", path))
         }
         removed => removed,
     }

@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    // If the path is a symbolic link, list the quotas of its target.
     let path = &resolve::examined(remote, &args.path, path).await?;
-    let found = all(&remote.tree().await?, path).await;
+    let found = fetch_quotas(&remote.tree().await?, path).await;
     let mut quotas = found.map_err(|failure| failed(path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
-    output.show(&quotas.iter().map(object).collect::<Vec<_>>(), || {
+    output.show(&quotas.iter().map(to_json).collect::<Vec<_>>(), || {
         if quotas.is_empty() {
             format!("no quotas at {} or below", for_stdout(path.as_bytes()))
         } else {
@@ -25,10 +26,12 @@ pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     })
 }
 
-/// The quotas at or below `path`, fetched page by page.
-async fn all(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, Failure> {
+/// The quotas at or below `path`. A node answers with one page at a time, in the order of the inode numbers. Each query
+/// continues after the last inode of the page before, and an empty page is the end.
+async fn fetch_quotas(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, Failure> {
     let below = tree.resolve(path).await?.ino;
     let mut all = Vec::new();
+    // No inode has the number 0, so the first page begins with the first quota.
     let mut after = Ino(0);
     loop {
         let quotas = tree.ask(ask::quotas(below, after, u32::MAX)).await?;
@@ -47,7 +50,7 @@ fn failed(path: &TreePath, failure: &Failure) -> ExitError {
     }
 }
 
-fn object(quota: &QuotaUse) -> Value {
+fn to_json(quota: &QuotaUse) -> Value {
     let object = json!({
         "ino": quota.ino.0,
         "bytes": quota.bytes, "bytes_max": quota.quota.bytes,
@@ -60,7 +63,7 @@ fn object(quota: &QuotaUse) -> Value {
 }
 
 fn row(quota: &QuotaUse) -> [String; 5] {
-    // Sizes are shown as a quota is set: without the letter B.
+    // Sizes are shown in the syntax in which a quota is set, which has no letter B.
     let size = |bytes| size(bytes).replace('B', "");
     let bytes_max = quota.quota.bytes.map_or("-".into(), size);
     let files_max = quota.quota.files.map_or("-".into(), |files| files.to_string());

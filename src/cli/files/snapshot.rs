@@ -20,12 +20,12 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// What the library's advice calls the options of a restore.
+/// The library's errors and warnings about a restore advise options. These are the names that the options have here.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     use SnapshotCommand::*;
-    let remote = match &subcommand {
+    let remote_args = match &subcommand {
         Create(args) | Delete(args) => &args.remote,
         List(remote) => remote,
         Diff(args) => &args.snapshot.remote,
@@ -38,7 +38,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Restore(args) => [&args.path].into_iter().chain(&args.to).collect(),
         _ => Vec::new(),
     };
-    let (remote, paths) = resolve::all(remote, given).await?;
+    let (remote, paths) = resolve::all(remote_args, given).await?;
     if let Restore(args) = &subcommand {
         check_restore_paths(&remote, args, &paths[0], paths.get(1)).await?;
     }
@@ -80,19 +80,23 @@ async fn check_restore_paths(
         Box::pin(resolve::check_target(remote, &args.path, path, to, way_out)).await?;
     }
     if !args.dry_run {
-        let (given, target) = args.to.as_ref().zip(elsewhere).unwrap_or((&args.path, path));
+        let (given, target) = match (&args.to, elsewhere) {
+            (Some(given), Some(elsewhere)) => (given, elsewhere),
+            _ => (&args.path, path),
+        };
         access::check(remote, given, target, Change::Restore).await?;
     }
     Ok(())
 }
 
-/// Make a change that leads to a snapshot. If there is no snapshot yet, warn if users other than root can read
-/// snapshots.
+/// Runs `change`, which creates a snapshot or a schedule. If the cluster had no snapshot before, this then warns if
+/// users other than root can read snapshots, which also show files that were deleted since.
 async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let is_first = tree.snapshots().await?.is_empty();
     let changed = change.await?;
     if is_first {
-        // Nodes of earlier releases do not tell.
+        // The activity lists the clients with their mount options. Nodes of earlier releases do not report it, and then
+        // no client is known.
         let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
         if may_expose_snapshots(activity.clients.iter().map(|client| &client.kind)) {
             console::warn(SNAPSHOTS_RISK);
@@ -101,7 +105,8 @@ async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Resul
     Ok(changed)
 }
 
-/// Whether a mount may show snapshots to users other than root. If no mount is known, the default options count.
+/// Whether a mount may show snapshots to users other than root. If no mount is known, the result is `true`, because a
+/// mount with the default options does.
 fn may_expose_snapshots<'a>(clients: impl Iterator<Item = &'a ClientKind>) -> bool {
     let restricts = |option: &str| matches!(option, "snapshots=root" | "snapshots=off");
     let is_restricted =
@@ -136,6 +141,7 @@ async fn listed_snapshots(tree: &Client) -> Result<Vec<ListedSnapshot>, Error> {
 }
 
 async fn list(tree: &Client, output: Output) -> ExitResult {
+    // A real directory named `.snapshots` hides the snapshots that a mount would show under that name.
     if let Some((what, advice)) = tree.hidden_snapshots().await {
         console::warn(&format!("{what}; {advice}"));
     }
@@ -171,7 +177,7 @@ async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> ExitResult {
 }
 
 fn difference_json(difference: &Difference) -> Value {
-    let (change, paths) = parts(difference);
+    let (change, paths) = word_and_paths(difference);
     let mut object = json!({ "change": change, "kind": kind(difference.file) });
     for (key, path) in ["path", "from"].into_iter().zip(paths) {
         object = output::with_bytes(key, path, object);
@@ -180,13 +186,13 @@ fn difference_json(difference: &Difference) -> Value {
 }
 
 fn difference_line(difference: &Difference) -> String {
-    let (change, paths) = parts(difference);
+    let (change, paths) = word_and_paths(difference);
     let paths: Vec<_> = paths.map(printable).collect();
     format!("{change}\t{}\n", paths.join("\t"))
 }
 
 /// The word for a difference, and its paths: the file's path, and after a rename also its former path.
-fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
+fn word_and_paths(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
     let (change, from) = match &difference.kind {
         DifferenceKind::Created => ("created", None),
         DifferenceKind::Removed => ("removed", None),
@@ -207,13 +213,15 @@ async fn restore(
     let snapshot = tree.snapshot(&args.snapshot.name).await?;
     let (from, to) = &restored_paths(&snapshot.client, tree, path, elsewhere).await?;
     let source_kind = snapshot.metadata(from).await.ok().map(|found| found.kind());
+    // Unless a directory is restored, neither path may end with a slash.
     if source_kind.is_some_and(|kind| kind != FileKind::Directory) {
         paths::check_file(&snapshot.client, path).await?;
         paths::check_file(tree, elsewhere.unwrap_or(path)).await?;
     }
     let is_link = source_kind == Some(FileKind::Symlink);
 
-    // Prepare the restore, and collect all that will be reported about it.
+    // Prepare the restore, which changes nothing yet. Collect all that will be reported about it now, because running
+    // the restore consumes it.
     let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
@@ -221,8 +229,10 @@ async fn restore(
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
     let names = restore.count();
+    // This filter selects the files that the restore replaces, to ask afterwards whether programs still have them open.
     let deleted_files_filter = restore.deleted_files_filter.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
+    // `--missing` leaves some files out, such as the journals of existing databases.
     if let Some(missing) = &restore.missing {
         object["left_out"] =
             missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
@@ -263,8 +273,11 @@ async fn restore(
     })
 }
 
-/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. Links are followed as
-/// by `read` and `history`. But if a link leads elsewhere now than in the snapshot, the link itself is restored.
+/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. `to` is the target in
+/// `--to`.
+///
+/// If `path` is a symbolic link in the snapshot, the link's target is restored, as `read` and `history` show the
+/// target. But without `--to`, if the link leads elsewhere now than in the snapshot, the link itself is restored.
 async fn restored_paths(
     old: &Client,
     live: &Client,
@@ -276,6 +289,8 @@ async fn restored_paths(
     if let Some(to) = to {
         return Ok((target, paths::followed_above(live, "restore", to).await?));
     }
+
+    // If `path` is no link, then `link` is the same as `target`.
     let link = paths::followed_above(old, "restore", path).await?;
     let restored = match live.real_path(&link).await {
         Ok(now) if now == target => target,
@@ -285,6 +300,7 @@ async fn restored_paths(
     Ok((restored.clone(), restored))
 }
 
+/// `snapshot schedule`: sets or removes the named schedule, if there is a name, and then lists all schedules.
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitResult {
     match (&args.name, args.every.zip(args.keep)) {
         (Some(name), Some((every, keep))) => with_first_warning(tree, tree.set_schedule(name, every, keep)).await?,
@@ -317,6 +333,7 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     });
     let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
+        // Of three or more names, show only the first and the last.
         let found_in =
             if let [first, _, .., last] = names[..] { format!("{first} … {last}") } else { names.join(", ") };
         let size = if file.kind() == FileKind::Symlink { "link".into() } else { file.size().to_string() };

@@ -12,34 +12,36 @@ use serde_json::json;
 pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let client = &remote.tree().await?;
+    // As with stat(1), a symbolic link at the end of the path is shown itself, unless a slash follows it.
     let real = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
         return show_version(output, path, client.metadata(real).await?.version());
     }
+
     let found = client.on_file(real, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
-    let (file, ttl) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
-    output.show(&stat_json(path, &file, ttl), || stat_text(path, &file, ttl))
+    let (file, ttl_seconds) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
+    output.show(&stat_json(path, &file, ttl_seconds), || stat_text(path, &file, ttl_seconds))
 }
 
 pub fn show_version(output: Output, path: &TreePath, version: u64) -> ExitResult {
     output.show(&with_path(path, json!({ "version": version })), || version.to_string())
 }
 
-fn stat_json(path: &TreePath, file: &Attributes, ttl: Option<u64>) -> serde_json::Value {
+fn stat_json(path: &TreePath, file: &Attributes, ttl_seconds: Option<u64>) -> serde_json::Value {
     with_path(
         path,
         json!({
             "kind": kind(file.kind), "ino": file.ino.0, "size": file.size,
             "allocated": file.allocated, "mode": format!("{:04o}", file.mode), "nlink": file.nlink,
             "uid": file.uid, "gid": file.gid, "version": file.version.0, "change": file.change.0,
-            "ttl_seconds": ttl,
+            "ttl_seconds": ttl_seconds,
             "mtime": rfc3339(file.mtime), "ctime": rfc3339(file.ctime), "btime": rfc3339(file.btime),
         }),
     )
 }
 
-fn stat_text(path: &TreePath, file: &Attributes, ttl: Option<u64>) -> String {
-    let ttl = ttl.map_or("none".into(), |seconds| format!("{seconds} s left"));
+fn stat_text(path: &TreePath, file: &Attributes, ttl_seconds: Option<u64>) -> String {
+    let ttl = ttl_seconds.map_or("none".into(), |seconds| format!("{seconds} s left"));
     let links = if file.nlink == 1 { "1 link".into() } else { format!("{} links", file.nlink) };
     [
         format!("path     {}", output::for_stdout(path.as_bytes())),

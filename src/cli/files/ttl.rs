@@ -1,5 +1,5 @@
-//! `keelfs ttl`, which shows or sets the time to live of a file, and the warnings about expiry that `write`, `cas` and
-//! `cp` print.
+//! `keelfs ttl`, which shows or sets the time to live of a file, and the warnings about expiry that `write`, `cas`,
+//! `cp` and `txn` print. A time to live of 0 means that the file does not expire.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -17,6 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
+        // If the path is a symbolic link, `real` is its target.
         let real = &resolve::examined(remote, &args.at.path, path).await?;
         let all = remote.with_tree(async |client| expiring(client, path, real).await).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));
@@ -28,7 +29,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
         let seconds = client.ttl(path).await?.map(|left| left.as_secs());
-        if let Some(warning) = Box::pin(misunderstanding(client, path, args.duration)).await {
+        if let Some(warning) = Box::pin(warning_if_misleading(client, path, args.duration)).await {
             warn(&warning);
         }
         Box::pin(warn_of_snapshots(client, path, args.duration)).await;
@@ -42,16 +43,19 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
 /// The files that will expire at or below `real`, to which `path` leads. If `path` is a symbolic link, the link's own
 /// expiry is included.
 async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResult<Vec<Expiring>> {
-    let named = &client.real_directory(path).await?;
+    // This follows the links in the directories of `path`, but not a link at its end.
+    let link_itself = &client.real_directory(path).await?;
     let mut all = client.expiring_below(real).await?;
-    if !named.as_ref().starts_with(real) {
-        all.extend(client.expiring_below(named).await?);
+    let is_listed = link_itself.as_ref().starts_with(real);
+    if !is_listed {
+        all.extend(client.expiring_below(link_itself).await?);
     }
     Ok(all)
 }
 
-/// A warning, if files stay or expire although the printed result suggests otherwise. `set` is the new time to live.
-async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
+/// A warning for a symbolic link or a directory, whose printed time to live may mislead: it says nothing about the
+/// link's target, or the directory's files. `set` is the time to live that the user has just set, if any.
+async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     match client.metadata(path).await.ok()?.kind() {
         FileKind::Symlink => {
@@ -62,14 +66,14 @@ async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) ->
              and set its attribute keelfs.default-ttl, such as '1h unchanged'"
         )),
         FileKind::Directory => {
-            let default = client.default_ttl(path).await.ok()??;
+            let Ok(Some(default)) = client.default_ttl(path).await else { return None };
             Some(format!("new files in {path} expire by its default-ttl, '{default}'; --recursive lists them"))
         }
         _ => None,
     }
 }
 
-/// Warns if a file is to expire, but snapshots keep it. `set` is the new time to live of the file.
+/// Warns if the user has just let a file expire, but snapshots keep it. `set` is the time to live that was set, if any.
 pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl>) {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     let follows_links = false;
@@ -81,8 +85,9 @@ pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl
     }
 }
 
-/// Run a write that names no expiry for these files, and warn of each expiry that it removes.
-pub async fn warn_of_removal<T, E>(
+/// Runs `write`, which replaces the contents of these files without giving them an expiry, and so removes the expiries
+/// that they have. If the write succeeds, this warns of each expiry that was removed.
+pub async fn warn_of_removed_expiries<T, E>(
     client: &Client,
     paths: impl IntoIterator<Item = &TreePath>,
     write: impl Future<Output = Result<T, E>>,
@@ -122,6 +127,7 @@ fn expiring_row(file: &Expiring) -> [String; 5] {
     [
         time_of(file),
         file.seconds_left.to_string(),
+        // The expiry comes from a folder for temporary files, or was set on the file itself.
         if file.is_inside { "folder" } else { "own" }.into(),
         waits(file).into(),
         output::for_stdout(file.path.as_bytes()),
@@ -137,7 +143,8 @@ fn waits(file: &Expiring) -> &'static str {
     }
 }
 
-/// The time at which a file expires. A time to live ends within 584 years, which `humantime` can print.
+/// The time at which a file expires. `humantime` prints only years up to 9999. That is enough, because a time to live
+/// has 64 bits of nanoseconds, and so ends within 584 years.
 fn time_of(file: &Expiring) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(file.unix_seconds)).to_string()
 }

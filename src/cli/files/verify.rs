@@ -1,4 +1,8 @@
-//! `keelfs verify`: read archives as a restore would, without a cluster.
+//! `keelfs verify`: reads archives as a restore would, without a cluster, and says of each whether it can be restored.
+//!
+//! An argument may also be a directory of nightly backups, a [`Series`]. Its archives are verified chain by chain,
+//! because an incremental backup is useful only with the backups before it. The *members* of an archive are its names:
+//! files, directories and links.
 
 use crate::archive::Start;
 use crate::backup::series::Series;
@@ -28,6 +32,7 @@ pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
             verdicts.push(verify::of_file(path, &mut progress())?);
         }
     }
+
     let value: Value = verdicts.iter().map(to_json).collect();
     output.show(&value, || verdicts.iter().map(line).collect::<Vec<_>>().join("\n"))?;
     match verdicts.iter().filter(|verdict| verdict.error.is_some()).count() {
@@ -51,6 +56,8 @@ fn to_json(Verdict { path, error, members, start }: &Verdict) -> Value {
     json!({ "archive": archive, "error": error, "members": members, "entry": start.as_ref().map(|start| start.entry) })
 }
 
+/// The line of text for one archive. `start` is the description with which a backup of keelfs begins, and is `None` in
+/// another program's archive. Only an incremental backup has `since`.
 fn line(Verdict { path, error, members, start }: &Verdict) -> String {
     let archive = for_stdout(path.as_os_str().as_bytes());
     match (error, start) {

@@ -1,8 +1,8 @@
 //! Where a backup is written: to standard output, into a pipe or a tape, or to a file that appears when it is complete.
 //!
 //! For example, `--to all.tar` writes `all.tar.part`, and renames it when the archive is complete. A failed backup
-//! deletes that file, and leaves an earlier `all.tar` as it was. A lock on the file keeps a second backup from writing
-//! it.
+//! deletes `all.tar.part`, and leaves an earlier `all.tar` as it was. A lock on `all.tar.part` keeps a second backup
+//! from writing to the same name.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fs::{FlockOperation, flock, fstat};
@@ -11,7 +11,7 @@ use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The mode of an archive, which contains the files of all users.
+/// The mode of an archive. Only its owner may read it, because it contains the files of all users.
 const PRIVATE: u32 = 0o600;
 
 /// The open destination of an archive.
@@ -28,6 +28,7 @@ pub struct UnfinishedFile {
     temporary: PathBuf,
     /// The name that the complete file gets.
     path: PathBuf,
+    /// The file was renamed to `path`, so there is nothing to delete.
     is_kept: bool,
 }
 
@@ -50,6 +51,7 @@ impl ArchiveTarget {
         }
     }
 
+    /// Opens the destination at a path, according to the kind of file that is there.
     fn at(path: &Path) -> ExitResult<ArchiveTarget> {
         let what = || format!("cannot write the archive to {}", path.display());
         let refused = |why: &str| Err(ExitError::failed(format!("{}: {why}", what())));
@@ -68,7 +70,7 @@ impl ArchiveTarget {
         }
     }
 
-    /// The file that the archive will replace, if there is one.
+    /// The final path of the archive, where an older file may exist. `None`: the archive goes to no regular file.
     pub fn file(&self) -> Option<&Path> {
         match self {
             ArchiveTarget::File(unfinished) => Some(&unfinished.path),
@@ -92,7 +94,7 @@ impl ArchiveTarget {
     /// path.
     pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
         let ArchiveTarget::File(mut unfinished) = self else { return Ok(()) };
-        unfinished.close()?;
+        unfinished.reopen_for_reading()?;
         check(&unfinished.temporary)?;
 
         let what = || format!("cannot create {}", unfinished.path.display());
@@ -108,13 +110,15 @@ impl ArchiveTarget {
     }
 }
 
-/// Whether standard output is this file or pipe. A character device, such as `/dev/null`, does not count.
+/// Whether standard output is this file or pipe, as with `--to /dev/stdout`. A character device, such as `/dev/null`,
+/// does not count.
 fn is_standard_output(file: &Metadata) -> bool {
     let is_same_inode = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
     is_same_inode && !file.file_type().is_char_device()
 }
 
 impl UnfinishedFile {
+    /// Creates and locks the file `PATH.part`.
     fn create(path: PathBuf) -> ExitResult<ArchiveTarget> {
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
@@ -125,8 +129,8 @@ impl UnfinishedFile {
             locked.map_err(|_| ExitError::failed(format!("{}: another backup writes it", what())))
         };
 
-        // An interrupted backup may have left a file of this name. That file is not reused, because others may have it
-        // open.
+        // A file of this name may exist. If it is locked, a running backup writes it. Otherwise an interrupted backup
+        // has left it. Such a file is replaced instead of reused, because other users may have it open.
         let leftover = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary);
         if let Ok(old) = leftover {
             lock(&old)?;
@@ -137,15 +141,19 @@ impl UnfinishedFile {
         Ok(ArchiveTarget::File(UnfinishedFile { file, temporary, path, is_kept: false }))
     }
 
-    /// Close the file, and lock it again as a reader. A mount of an object store stores a file only at its close, and
-    /// cannot read the file before.
-    fn close(&mut self) -> ExitResult {
+    /// Closes the written file, opens it for reading, and locks it again. The directory may be on a mount of an object
+    /// store, which stores a file only when it is closed, and cannot read the file before.
+    fn reopen_for_reading(&mut self) -> ExitResult {
         let what = || format!("cannot create {}", self.path.display());
         self.file.sync_all().context(what)?;
         let length = self.file.metadata().context(what)?.len();
-        // The assignment closes the file.
+
+        // The file must be closed before it is opened again, so `/dev/null` takes its place in between.
         self.file = File::open("/dev/null").context(what)?;
         self.file = File::open(&self.temporary).context(what)?;
+
+        // The close has released the lock, so another backup may have replaced the file. The close may also have failed
+        // to store the file.
         let is_locked = flock(&self.file, FlockOperation::NonBlockingLockShared).is_ok();
         if !is_locked || self.file.metadata().context(what)?.len() != length {
             return Err(ExitError::failed(format!("{}: it was not stored, or another backup writes it", what())));

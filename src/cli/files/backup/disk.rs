@@ -24,6 +24,7 @@ use std::sync::Arc;
 /// The data directory of a stopped node, opened for a backup.
 pub struct Disk {
     directory: DataDirectory,
+    /// The node's state, rebuilt from its log, and a list of the damage that was found in that log.
     tree: Arc<StoredTree>,
     /// Keeps the node from starting meanwhile.
     _lock: DirectoryLock,
@@ -56,6 +57,7 @@ impl Disk {
         })?;
 
         let tree = StoredTree::open(&directory.log()).map_err(|why| refused(Exit::Damaged, &plain(&why)))?;
+        // If no entry could be applied, there is nothing to save.
         if tree.state.applied() == LogIndex(0) {
             return Err(match tree.damage.first() {
                 Some(damage) => refused(Exit::Damaged, &format!("the names of the files are lost: {damage}")),
@@ -65,6 +67,7 @@ impl Disk {
         Ok(Disk { directory, tree: Arc::new(tree), _lock })
     }
 
+    /// Writes the archive, from the job's snapshot or else from the node's last state.
     pub async fn save(&self, job: BackupJob<'_>) -> ExitResult<Saved> {
         let source_at = |root| Source::Disk { tree: self.tree.clone(), root };
         let (root, entry) = match job.snapshot {
@@ -72,6 +75,7 @@ impl Disk {
             None => (Ino::ROOT, self.tree.state.applied()),
         };
         let source = source_at(root);
+        // A backup records its path with escaped bytes.
         let path = job.path.as_bytes().escape_ascii().to_string();
         let start = job.start(&source, self.directory.cluster, path, entry.0).await?;
         job.write(&source, start).await
@@ -107,7 +111,8 @@ impl Disk {
         })
     }
 
-    /// Tell how recent the data is. Fails if the archive lacks something.
+    /// After the archive is written: tells the user how recent the data is, and what is damaged. Fails if the archive
+    /// lacks something.
     pub fn conclude(&self, saved: &Saved) -> ExitResult {
         let node = self.directory.node;
         let entry = self.tree.state.applied().0;

@@ -2,6 +2,10 @@
 //!
 //! An incremental backup is useful only together with the backup that it continues. For example, `--since full.tar` is
 //! refused if `full.tar` is a backup of another directory, or if the new archive would replace `full.tar`.
+//!
+//! Each backup begins with a [`Start`], which describes it: its cluster, its directory, the log `entry` as of which it
+//! shows the files, and for an incremental backup the entry `since` which it has the changes. Below, `new` describes
+//! the backup that is being made, and `old` an earlier one.
 
 use crate::archive::Start;
 use crate::backup::series::start_of;
@@ -10,7 +14,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::net::lineage;
 use std::path::Path;
 
-/// The log entry after which changes are saved. `new` describes the backup that is made now, as if it were a full one.
+/// Checks the argument of `--since`, and returns the log entry after which the new backup saves the changes.
 pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     let path = &new.path;
     let refused = |why: String| Err(ExitError::usage(format!("cannot back up {path} since {since}: {why}")));
@@ -33,11 +37,14 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
             Err(why) => return refused(format!("{why}; name an earlier backup, or the entry that it has printed")),
         },
     };
-    match lineage::recovered_at(new.cluster) {
-        _ if entry > new.entry => refused(format!(
+    if entry > new.entry {
+        return refused(format!(
             "the last log entry is {}; was that a backup of another cluster, or after this snapshot?",
             new.entry
-        )),
+        ));
+    }
+    // If `keelfs recover` has made this cluster, the log up to the recovery is that of the former cluster.
+    match lineage::recovered_at(new.cluster) {
         Some(recovered) if entry <= recovered => refused(format!(
             "`keelfs recover` made this cluster after entry {recovered}, and backups of the former one cannot be continued; make a \
              complete backup first"
@@ -52,8 +59,11 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     let Some(old) = start_of(file).ok().filter(is_of_same_directory) else { return Ok(()) };
     let is_old_full = old.since.is_none();
     let is_needed = match since {
-        // Scripts that know the entry may have copied the file elsewhere, or reuse the names of an older series.
+        // An index does not say which archive is continued, and a script that passes one may have copied that archive
+        // elsewhere, or may reuse the file names of older backups. So protect only a full backup that reaches the
+        // index.
         Since::Entry(entry) => is_old_full && *entry <= old.entry,
+        // Protect any full backup of this directory, and the incremental backup that the new one continues directly.
         Since::Archive(_) => is_old_full || new.since == Some(old.entry),
     };
     if is_needed {

@@ -1,7 +1,8 @@
-//! `keelfs backup`: a tree as of one log entry, as an archive that any tar extracts.
+//! `keelfs backup`: saves a directory as of one log entry, as an archive that any tar extracts.
 //!
-//! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup
-//! fails: no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot.
+//! One node keeps the state of that entry, a [`View`], while clients continue to write. If that node fails, the backup
+//! fails: no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot. With
+//! `--data`, the files come from the [`Disk`] of a stopped node instead of a cluster.
 //!
 //! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself
 //! ends with a checksum, which `keelfs restore` demands.
@@ -40,13 +41,16 @@ use uuid::Uuid;
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
 pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
-    let compression = args.to.as_deref().map_or(Ok(Compression::None), Compression::of_name).map_err(|program| {
-        ExitError::usage(format!(
-            "cannot compress with {program}: end the name of the archive in .gz, .zst, .xz or .tar"
-        ))
-    })?;
+    let compression = match args.to.as_deref() {
+        Some(file) => Compression::of_name(file).map_err(|program| {
+            ExitError::usage(format!(
+                "cannot compress with {program}: end the name of the archive in .gz, .zst, .xz or .tar"
+            ))
+        })?,
+        None => Compression::None,
+    };
     let destination = ArchiveTarget::open(args.to.as_deref())?;
-    // Each kind of source below fills in the real path.
+    // The root is a placeholder: each arm below replaces it by the path of the directory to save.
     let job = BackupJob {
         path: &TreePath::root(),
         snapshot: args.snapshot.as_deref(),
@@ -55,6 +59,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         compression,
     };
 
+    // With `--data`, the disk is needed again below, for the report.
     let disk;
     let (saved, path) = match (&args.data, args.path) {
         (Some(data), GivenPath::Tree(path)) => {
@@ -74,12 +79,14 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         }
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
+    // The archive is complete, so a file now gets its final name.
     destination.keep()?;
 
     warn_if_inside(args.to.as_deref().unwrap_or("/dev/stdout".as_ref()), saved.start.cluster);
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&path, &saved, details, is_on_stdout, output)?;
     match disk {
+        // This fails if the disk was damaged, although the archive with the intact files stays.
         Some(disk) => disk.conclude(&saved),
         None => Ok(()),
     }
@@ -95,17 +102,19 @@ fn warn_if_inside(archive: &Path, cluster: Uuid) {
     }
 }
 
-/// Writes a backup of a running cluster. The caller then keeps the archive ([`ArchiveTarget::keep`]).
+/// Writes a backup of a running cluster. The caller must then give the archive its final name, with
+/// [`ArchiveTarget::keep`].
 pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved> {
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
     if let Some(name) = job.snapshot {
         let snapshot = tree.snapshot(name).await?;
+        // Any node can serve a snapshot. Learn the addresses of all, so that the backup survives the failure of one.
         tree.proxy.nodes().learn_members(tree.deadline()).await;
         return save(remote, job, cluster, snapshot.client.clone(), snapshot.index()).await;
     }
 
-    let view = Arc::new(keep_view(&tree, job.path).await?);
+    let view = Arc::new(open_view(&tree, job.path).await?);
     let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
     let saved = save(remote, job, cluster, tree.as_of(view.clone()), view.at().0).await;
     renewing.abort();
@@ -116,6 +125,8 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
 /// Writes the archive of `tree`, which shows the files as of the log index `entry`.
 async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, entry: u64) -> ExitResult<Saved> {
     let source = Source::Cluster(tree);
+    // The start is the description with which the archive begins. For an incremental backup, it also has the log entry
+    // after which changes are saved.
     let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
     if let Some(since) = job.since {
         start.since = Some(increment::entry(since, &start)?);
@@ -126,8 +137,8 @@ async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, 
     job.write(&source, start).await
 }
 
-/// Asks a node to keep its current state for this backup.
-async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
+/// Asks a node to keep its current state for this backup. `path` is only for the error messages.
+async fn open_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     match tree.proxy.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
@@ -141,6 +152,8 @@ async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     }
 }
 
+/// Renews the view until this task is aborted, or a renewal fails. If the view is lost, the backup's next read reports
+/// that.
 async fn renew(view: Arc<View>, timeout: Duration) {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 /// What all tasks of one `keelfs cp` share.
 pub struct Copier<'a> {
     pub tree: &'a Client,
+    /// `--recursive`: directories are copied, and symbolic links are copied as links.
     pub recursive: bool,
+    /// `--preserve`: a copy gets the mode and the times of its source, and its owner if the caller is root.
     pub preserve: bool,
     /// The copy of a read-only directory must be writable while it is filled. This lists such new local directories,
     /// each with the permission bits that were added for that time. Parents come first.
@@ -17,7 +19,8 @@ pub struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// Takes the added permissions away again, from the children first.
+    /// Takes the added permissions away again, when all files are copied. Children come first, because they may be out
+    /// of reach once their parent has lost its permissions.
     pub fn remove_added_permissions(&self) -> std::io::Result<()> {
         for (path, added) in self.added_permissions.lock().drain(..).rev() {
             let mode = path.metadata()?.mode() & !added;

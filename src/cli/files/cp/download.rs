@@ -1,6 +1,8 @@
 //! Copies a file from the tree to this machine.
 //!
-//! The data goes to a hidden file beside the target, which then gets the target's name.
+//! The data goes to a hidden file beside the target, so that a failed copy leaves the target as it was. The complete
+//! file is then renamed to the target. If a rename would lose something, such as the target's other hard links,
+//! [`modes::install`] writes the content into the old file instead.
 
 use super::copier::Copier;
 use super::item::{FileInfo, set_local};
@@ -21,17 +23,20 @@ impl Copier<'_> {
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
         let has_hard_links = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
 
+        // With `--preserve`, the copy is private until it gets the owner and the mode of its source.
         let mode = if self.preserve { 0o600 } else { item.mode };
         let mut copy = modes::copy_beside(&target, mode).context(failed)?;
         let size = self.read_into(copy.as_file_mut(), from, &failed).await?;
 
         if !self.preserve {
+            // An existing target keeps its owner and its mode.
             modes::install(copy, &target).context(failed)?;
         } else if has_hard_links {
             // The target keeps its inode, so that its other names get the new content too.
             modes::install(copy, &target).context(failed)?;
             set_local(&target, item).context(failed)?;
         } else {
+            // The copy gets the attributes of the source, and so needs nothing from the file that it replaces.
             set_local(copy.path(), item).context(failed)?;
             copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
         }
@@ -39,7 +44,7 @@ impl Copier<'_> {
     }
 
     /// Writes the content of `from` into `file`, and returns its size. A source that changes meanwhile is copied again
-    /// from its start.
+    /// from its start, so that the copy contains a single version. `failed` words the error of a local write.
     async fn read_into(&self, file: &mut File, from: &TreePath, failed: &impl Fn() -> String) -> ExitResult<u64> {
         let mut reader = self.tree.open(from).await?;
         let mut attempts = 1;

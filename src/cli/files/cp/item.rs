@@ -23,7 +23,7 @@ use std::path::Path;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileInfo {
     pub kind: FileKind,
-    /// The inode number on this machine or in the tree, wherever the file is.
+    /// The inode number: that of the local file system for a local file, and that of the tree for a file in the tree.
     pub ino: u64,
     pub size: u64,
     pub mode: u32,
@@ -33,8 +33,8 @@ pub struct FileInfo {
     mtime: Timestamp,
 }
 
-/// Whether a symbolic link on this machine is followed, or stands for itself. This file never follows links in the
-/// tree: they are for the machines that mount it.
+/// Whether a symbolic link on this machine is followed, or stands for itself. This choice does not apply to a link in
+/// the tree, which the functions here never follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     Follow,
@@ -111,33 +111,44 @@ impl Copier<'_> {
         }
     }
 
-    /// Make a directory with the mode of `like`, unless there is one. On this machine, the owner also gets all
-    /// permissions, because the copy has to fill the directory.
-    pub async fn make_directory(&self, endpoint: &Endpoint, like: &FileInfo, links: Links) -> ExitResult {
-        let missing_owner_bits = !like.mode & 0o700;
-        let is_taken = match endpoint {
-            Endpoint::Local(path) => match DirBuilder::new().mode(like.mode & 0o777 | 0o700).create(path) {
-                Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
-                // With `--preserve`, the whole mode is set at the end anyway.
-                Ok(()) if missing_owner_bits != 0 && !self.preserve => {
-                    self.added_permissions.lock().push((path.clone(), missing_owner_bits));
-                    false
+    /// Make a directory with the mode of `source`, unless there is one. `links` says whether a symbolic link to a
+    /// directory counts as one.
+    ///
+    /// On this machine, the owner also gets all permissions, because `cp` has to fill the directory. The bits that
+    /// `source` lacks are recorded, and taken away again at the end.
+    pub async fn make_directory(&self, endpoint: &Endpoint, source: &FileInfo, links: Links) -> ExitResult {
+        match endpoint {
+            Endpoint::Local(path) => match DirBuilder::new().mode(source.mode & 0o777 | 0o700).create(path) {
+                Ok(()) => {
+                    let added_bits = !source.mode & 0o700;
+                    // With `--preserve`, the whole mode is set at the end anyway.
+                    if added_bits != 0 && !self.preserve {
+                        self.added_permissions.lock().push((path.clone(), added_bits));
+                    }
+                    Ok(())
                 }
-                made => return made.context(|| format!("cannot create {endpoint}")),
+                Err(why) if why.kind() == ErrorKind::AlreadyExists => self.check_is_directory(endpoint, links).await,
+                Err(why) => Err(why).context(|| format!("cannot create {endpoint}")),
             },
-            Endpoint::Tree(path) if path.is_root() => false,
-            Endpoint::Tree(path) => match self.tree.make_directory(path, like.mode & 0o777).await {
-                Err(error) if error.kind() == client::ErrorKind::AlreadyExists => true,
-                made => return Ok(made.map_err(|error| error.during("create", endpoint))?),
+            Endpoint::Tree(path) if path.is_root() => Ok(()),
+            Endpoint::Tree(path) => match self.tree.make_directory(path, source.mode & 0o777).await {
+                Err(error) if error.kind() == client::ErrorKind::AlreadyExists => {
+                    self.check_is_directory(endpoint, links).await
+                }
+                made => Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
-        };
-        if is_taken && self.stat(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
-            Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name")))
-        } else {
-            Ok(())
         }
     }
 
+    /// Fails unless the file that already has the name of a new directory is a directory too.
+    async fn check_is_directory(&self, endpoint: &Endpoint, links: Links) -> ExitResult {
+        match self.stat(endpoint, links).await? {
+            Some(found) if found.kind == FileKind::Directory => Ok(()),
+            _ => Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name"))),
+        }
+    }
+
+    /// Creates a symbolic link at `to` with the same target as the link `from`.
     pub async fn copy_link(&self, from: &Endpoint, to: &Endpoint) -> ExitResult {
         let target = match from {
             Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
@@ -150,19 +161,22 @@ impl Copier<'_> {
         }
     }
 
-    /// Fails if `link` leads to the file `to`, which the copy of the link would replace. Either of the two may be named
-    /// through a mount.
+    /// Fails if `link` leads to the file `to`. The copy of the link would replace that file, and lead to itself. A
+    /// local path may be in a mount, so a local file and a file of the tree can be the same file.
     async fn check_not_own_target(&self, link: &Endpoint, to: &Endpoint) -> ExitResult {
         if let (Endpoint::Tree(link), Endpoint::Tree(to)) = (link, to) {
             return paths::check_not_own_target(self.tree, link, to).await;
         }
+        // Only a regular file has a content to lose.
         let Ok(Some(file @ FileInfo { kind: FileKind::File, .. })) = self.stat(to, Links::Keep).await else {
             return Ok(());
         };
         let replaced = Some(Ino(file.ino));
+        // Whether a local path leads into a mount of this tree, and there to the inode of `to`.
         let leads_to_replaced_inode =
             |local| local_target(local).and_then(|file| paths::mounted_inode(self.tree, file)) == replaced;
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
+
         let is_same = match (link, to) {
             // `to` is in a mount of this tree.
             (Endpoint::Tree(link), Endpoint::Local(to)) if leads_to_replaced_inode(to) => {
@@ -180,43 +194,45 @@ impl Copier<'_> {
     }
 
     /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn set_attributes(&self, endpoint: &Endpoint, like: &FileInfo) -> ExitResult {
+    pub async fn set_attributes(&self, endpoint: &Endpoint, source: &FileInfo) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => {
-                set_local(path, like).context(|| format!("cannot set the attributes of {endpoint}"))
+                set_local(path, source).context(|| format!("cannot set the attributes of {endpoint}"))
             }
             Endpoint::Tree(path) => {
                 let found = self.tree.resolve(path).await;
                 let ino = found.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))?.ino;
-                self.set_in_tree(endpoint, ino, like).await
+                self.set_in_tree(endpoint, ino, source).await
             }
         }
     }
 
     /// Set the mode and the times of an inode, and its owner if the caller is root. `endpoint` is for the error
     /// message.
-    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &FileInfo) -> ExitResult {
+    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, source: &FileInfo) -> ExitResult {
         let is_root = rustix::process::geteuid().is_root();
         let changes = AttributeChanges {
-            mode: Some(like.kept_mode()),
-            uid: is_root.then_some(like.uid),
-            gid: is_root.then_some(like.gid),
+            mode: Some(source.kept_mode()),
+            uid: is_root.then_some(source.uid),
+            gid: is_root.then_some(source.gid),
             size: None,
-            atime: Some(TimeChange::To(like.atime)),
-            mtime: Some(TimeChange::To(like.mtime)),
+            atime: Some(TimeChange::To(source.atime)),
+            mtime: Some(TimeChange::To(source.mtime)),
         };
         let set = self.tree.run(Command::SetAttributes { ino, changes }).await;
         set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
     }
 
-    /// The inode number of `to`, if `from` and `to` are both in this tree. A local path is in this tree if it is in one
-    /// of the tree's mounts.
+    /// The inode number of the directory `to`, if `from` and `to` are both in this tree. Only then can `to` be inside
+    /// `from`, and the caller uses the number to avoid copying `to` into itself. A local path is in this tree if it is
+    /// in one of the tree's mounts.
     pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> ExitResult<Option<u64>> {
-        let is_same = match (from, to) {
+        let are_both_in_tree = match (from, to) {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
+            // `cp` refuses two local paths, so the other endpoint is in the tree.
             (Endpoint::Local(local), _) | (_, Endpoint::Local(local)) => self.is_in_tree(local).await,
         };
-        Ok(if is_same { self.stat(to, Links::Follow).await?.map(|target| target.ino) } else { None })
+        Ok(if are_both_in_tree { self.stat(to, Links::Follow).await?.map(|target| target.ino) } else { None })
     }
 
     /// Whether a directory of this machine belongs to a mount of this tree, and not to that of another cluster.
@@ -251,6 +267,7 @@ fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, FileInfo)>> {
 /// Create a symbolic link at `path`. It replaces a file, but no directory.
 fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     match symlink(target, path) {
+        // symlink(2) replaces nothing, so create the link under a hidden name, and rename it.
         Err(why) if why.kind() == ErrorKind::AlreadyExists => {
             Ok(hidden_beside(path, |new| symlink(target, new))?.persist(path)?)
         }
@@ -259,12 +276,12 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
 }
 
 /// Set the mode and the times of a local file, and its owner if the caller is root.
-pub fn set_local(path: &Path, like: &FileInfo) -> std::io::Result<()> {
+pub fn set_local(path: &Path, source: &FileInfo) -> std::io::Result<()> {
     if rustix::process::geteuid().is_root() {
-        chown(path, Some(like.uid), Some(like.gid))?;
+        chown(path, Some(source.uid), Some(source.gid))?;
     }
-    std::fs::set_permissions(path, Permissions::from_mode(like.kept_mode()))?;
+    std::fs::set_permissions(path, Permissions::from_mode(source.kept_mode()))?;
     let time = |at: Timestamp| Timespec { tv_sec: at.seconds, tv_nsec: at.nanos.into() };
-    let times = Timestamps { last_access: time(like.atime), last_modification: time(like.mtime) };
+    let times = Timestamps { last_access: time(source.atime), last_modification: time(source.mtime) };
     Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
 }

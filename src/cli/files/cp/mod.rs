@@ -12,7 +12,7 @@ mod download;
 mod item;
 
 use super::input::Input;
-use super::ttl::warn_of_removal;
+use super::ttl::warn_of_removed_expiries;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::output::Output;
@@ -41,11 +41,11 @@ struct CopyTask {
     to: Endpoint,
     /// The attributes of `from`.
     item: FileInfo,
-    /// `to` was given as an argument. Only then is a symbolic link at `to` followed: any other link may come from this
-    /// copy.
+    /// `to` is the target in the arguments, and not a path below that target. Only then is a symbolic link at `to`
+    /// followed. Any other link may have been created by this `cp`, and could lead a later file out of the target.
     is_named: bool,
-    /// The inode of the top directory of the copy, if the source is in the same tree. That directory must not be copied
-    /// into itself.
+    /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
+    /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
     top_target_ino: Option<u64>,
 }
 
@@ -129,6 +129,7 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
 }
 
 impl Copier<'_> {
+    /// Copies all sources. An error that concerns only one file goes into `copied`. A returned error ends the copy.
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
         // The sources go into the target if that is a directory. Otherwise the only source gets the target's name.
         let into_directory = match self.stat(&target.endpoint, Links::Follow).await? {
@@ -141,8 +142,9 @@ impl Copier<'_> {
         };
 
         let mut tasks = Vec::new();
+        // The sources that are not directories, by the name that each gets in the target.
         let mut files_by_name = HashMap::new();
-        // The last task runs first.
+        // `tasks` is a stack, so push the sources in reverse to copy them in the order of the arguments.
         for source in sources.iter().rev() {
             let to = match &source.name {
                 Some(name) if into_directory => target.endpoint.entry(name),
@@ -157,10 +159,12 @@ impl Copier<'_> {
                 }
             };
             if task.item.kind != FileKind::Directory {
+                // The target ends with a slash, but does not exist. Only a directory can get such a name.
                 if target.is_directory && !into_directory {
                     return Err(no_directory(target));
                 }
-                // As in cp(1), one copy must not replace another. Directories are merged.
+                // As in cp(1), the copy of one file must not replace that of another. Directories with the same name
+                // are merged, and one file may be named twice.
                 let with_same_name = files_by_name.insert(&source.name, &source.endpoint);
                 if let Some(other) = with_same_name.filter(|other| **other != source.endpoint) {
                     return Err(same_name(source, other));
@@ -170,6 +174,7 @@ impl Copier<'_> {
         }
         self.run(tasks, copied).await?;
 
+        // Now that the directories are filled, give them their final attributes, children first.
         while let Some((endpoint, item)) = copied.unfinished_directories.pop() {
             self.set_attributes(&endpoint, &item).await?;
         }
@@ -179,10 +184,14 @@ impl Copier<'_> {
 
     /// The task for a source in the arguments. For a directory, this also creates `to`.
     async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<CopyTask> {
+        // As in cp(1), `--recursive` copies a symbolic link as a link, unless the argument ends with a slash.
+        // `self.stat` follows only local links, so links in the tree are followed here.
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
             (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
-            (Endpoint::Tree(path), _) => Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?),
+            (Endpoint::Tree(path), Links::Keep) => {
+                Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?)
+            }
             (local, _) => local.clone(),
         };
         let found = self.stat(&from, links).await?;
@@ -237,7 +246,7 @@ impl Copier<'_> {
                     }
                     waiting.extend(entries);
                 }
-                // The others would fail as well, each after its timeout.
+                // The cluster does not answer. All other tasks would fail as well, each after its timeout.
                 Err(error) if error.exit == Exit::Unavailable => return Err(error),
                 Err(error) => copied.errors.push(error),
             }
@@ -251,6 +260,7 @@ impl Copier<'_> {
         }
     }
 
+    /// Runs one task. A directory is only created and listed here: its entries become new tasks.
     async fn copy(&self, task: &CopyTask) -> ExitResult<TaskOutcome> {
         let CopyTask { from, to, item, is_named, top_target_ino } = task;
         match item.kind {
@@ -258,6 +268,7 @@ impl Copier<'_> {
                 if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
+                // `first_task` has already created a named target.
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
@@ -295,7 +306,8 @@ impl Copier<'_> {
             Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).boxed_local(),
             Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
         };
-        let file = warn_of_removal(self.tree, [to], write).await?;
+        // The write removes the expiry of an existing file, which the user may not expect.
+        let file = warn_of_removed_expiries(self.tree, [to], write).await?;
         if self.preserve {
             self.set_in_tree(to, file.0.ino, item).await?;
         }

@@ -1,11 +1,13 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of
 //! systemd.
 //!
-//! `keelfs nightly on DIR` saves the [`settings`] and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
+//! `keelfs nightly on DIR` saves the [`Plan`] (where the backups go, how often, and how many stay) in this machine's
+//! [`settings`], and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
 //!
-//! Only the directory says which backups exist. A run holds a lock in the cluster, so machines with the same directory
-//! share the work. The cluster also keeps a [record] of each machine's backups, for `keelfs status`. A full cluster
-//! stores the record in its reserve.
+//! The archives in the directory, a [`Series`], are the only list of the backups. Several machines may have the same
+//! directory: a run holds a lock in the cluster, so only one of them makes the backup. The cluster also keeps a
+//! [record] of each machine's plan and last result, so that `keelfs status` can report a missing backup. Even a cluster
+//! with full disks can store that record, in its reserve.
 
 mod report;
 mod run;
@@ -63,7 +65,8 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
         return refused(&format!("{0} is not mounted; run `mount {0}`", shell_word(&point)));
     }
 
-    // The service has no arguments, so this is the cluster that it will find.
+    // The timer runs `keelfs nightly run` without naming a cluster, and so backs up the cluster of this machine. Check
+    // that the directory does not contain the backups of another cluster.
     let remote = Remote::of_machine(&local, None, ANSWER_TIME)?;
     let cluster = remote.cluster().await?;
     Series::create(&directory)?;
@@ -71,10 +74,11 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     nightly::check_cluster(&series, cluster)?;
 
     let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
-    let former = settings::load().ok().flatten();
+    // Unreadable settings count as none, because they are replaced now.
+    let former = settings::load().unwrap_or(None);
     settings::save(&plan)?;
     warn_of_surplus(&plan, former, &series);
-    // The record needs no change beyond the new plan.
+    // Each report stores the plan's directory and interval in the cluster. No further change is needed here.
     report_to(&remote, &plan, |_| {}).await;
 
     let has_timer = manager::has_systemd();
@@ -114,6 +118,7 @@ fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
 }
 
 async fn turn_off(output: Output) -> ExitResult {
+    // Unreadable settings also show that the backup was on.
     let was_on = !matches!(settings::load(), Ok(None));
     if manager::has_systemd() {
         manager::disable(TIMER)?;
@@ -131,6 +136,7 @@ async fn turn_off(output: Output) -> ExitResult {
     output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
 }
 
+/// `nightly off --machine`: lets `keelfs status` stop expecting backups from a machine that is gone.
 async fn forget_machine(machine: &str, output: Output) -> ExitResult {
     remove_record(machine).await?;
     output.show(&json!({ "machine": machine }), || {

@@ -1,4 +1,8 @@
 //! Tells the cluster the state of this machine's nightly backup.
+//!
+//! The cluster keeps a *record* for each machine that makes nightly backups: the directory, the interval, the time of
+//! the newest archive, and whether the last run has failed. With these records, `keelfs status` on any machine reports
+//! a failed or overdue backup.
 
 use crate::backup::nightly::Plan;
 use crate::backup::nightly::record::{self, NightlyRecord};
@@ -6,7 +10,8 @@ use crate::client::Client;
 use crate::machine::console::warn;
 use crate::machine::remote::Remote;
 
-/// Change the record of this machine. A backup is good without its record, so a failure is only a warning.
+/// Stores the directory and the interval of `plan` in this machine's record, and applies `change` to the record. A
+/// backup is good without its record, so a failure is only a warning.
 pub async fn report(tree: &Client, plan: &Plan, change: impl FnOnce(&mut NightlyRecord)) {
     if let Err(failure) = record::update(tree, &own_name(), plan, change).await {
         warn(&format!("cannot record the state of the backup in the cluster, so `keelfs status` lacks it: {failure}"));
@@ -15,7 +20,8 @@ pub async fn report(tree: &Client, plan: &Plan, change: impl FnOnce(&mut Nightly
 
 /// Like [`report`], for a caller that has no session: this opens one, and ends it.
 pub async fn report_to(remote: &Remote, plan: &Plan, change: impl FnOnce(&mut NightlyRecord)) {
-    // An unreachable cluster needs no warning: the caller has just reached the cluster, or reports why it could not.
+    // An unreachable cluster gets no warning here. `nightly on` has reached the cluster a moment ago, and a failed
+    // `nightly run` prints its own error.
     if let Ok(tree) = remote.tree().await {
         report(&tree, plan, change).await;
         tree.close().await;

@@ -5,6 +5,10 @@
 //!
 //! For example, two machines share a directory, and their timers start at once. The second machine waits for the lock.
 //! With `--if-due` it then finds the recent archive of the first, and makes none of its own.
+//!
+//! The [`Plan`] has this machine's settings, and the [`Series`] lists the archives in the directory. The outcome of a
+//! run is stored twice: in a local file for `keelfs doctor` ([`LastRun`]), and in the cluster's record of this machine
+//! for `keelfs status` ([`report`]).
 
 use super::report::{report, report_to};
 use super::settings::{self, LastRun};
@@ -27,7 +31,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// How long another machine may take for its backup. Its service ends earlier.
+/// How long to wait for the lock while another machine makes its backup. systemd ends that machine's run earlier.
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
@@ -51,14 +55,15 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
 
     // Record the outcome on this machine, and a failure in the cluster too, before any error is returned.
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
-    let recorded = last_run.save();
+    let last_run_saved = last_run.save();
     if done.is_err()
         && let Ok(remote) = find::cluster(&args.remote)
     {
         report_to(&remote, &plan, |record| record.has_failed = true).await;
     }
     let RunOutcome { newest, is_own, deleted } = done?;
-    recorded?;
+    last_run_saved?;
+
     output.show(&json!({ "archive": newest.to_string_lossy(), "made": is_own, "deleted": deleted }), || {
         match (is_own, deleted) {
             (false, _) => format!("no backup is due after {}", newest.display()),
@@ -71,17 +76,20 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
 
 /// Makes the backup while this machine holds the lock.
 async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RunOutcome> {
-    // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting.
+    // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting. If
+    // the directory cannot be opened, its file system may not be mounted, so mount that and try again.
     if Series::open(&plan.directory).is_err() {
         settings::mount_missing(&plan.directory)?;
         Series::open(&plan.directory)?;
     }
     let remote = find::cluster(&args.remote)?;
     let work = async |tree: &Client| {
+        // The lock for backups is that of the root directory, which needs no file, and so no space in the cluster.
         let lock = tree.lock_root(LOCK_WAIT).await?;
         let done = LockedRun { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
         lock.unlock().await;
-        // The result is wrapped. As an error of the tree, a full directory would get the advice for a full cluster.
+        // If this closure fails while the cluster's disks are full, `with_all_nodes` adds advice about the cluster's
+        // space. That would mislead if the backup directory is full, so the run's error is passed inside `Ok`.
         Ok(done)
     };
     remote.with_all_nodes(work).await?
@@ -100,6 +108,7 @@ impl LockedRun<'_> {
         let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
+        // With a scoped certificate, the saved root is only a directory of the whole tree.
         let path = self.remote.whole_path(&TreePath::root());
         if let Some(newest) = series.archives.last()
             && args.if_due
@@ -109,29 +118,31 @@ impl LockedRun<'_> {
             return Ok(RunOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
 
+        // Interrupted runs have left these files. No other run can be writing them, because this one has the lock.
         for file in &series.unfinished {
             remove(file)?;
         }
         let new = if args.full { self.save(&series, None).await? } else { self.save_next(&series, cluster).await? };
         last_run.archive = Some(new.path.clone());
-        let note_own = |record: &mut NightlyRecord| {
+        let note_new_archive = |record: &mut NightlyRecord| {
             note_success(record, &new);
             record.made = Some(new.name());
         };
-        report(self.tree, self.plan, note_own).await;
+        report(self.tree, self.plan, note_new_archive).await;
 
         series.archives.push(new.clone());
         let deleted = self.prune(&series)?;
         Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 
-    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`, and is not the archive
-    /// that this machine made last.
+    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`. The archive that this
+    /// machine made last never counts, because `--if-due` only avoids repeating the work of another machine.
     fn can_skip_after(&self, newest: &Archive, last_run: &LastRun, cluster: Uuid, path: &str) -> bool {
         let is_own = last_run.archive.as_ref() == Some(&newest.path);
         if is_own || !self.plan.is_recent(newest, SystemTime::now()) {
             return false;
         }
+        // An archive starts with a description of what was saved.
         start_of(&newest.path).is_ok_and(|start| start.cluster == cluster && start.path == path)
     }
 
@@ -141,7 +152,8 @@ impl LockedRun<'_> {
         let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
         let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
 
-        // The base is the archive that the new one continues.
+        // The base is the archive that the new one continues. `Ok(None)` means that a regular full backup is due, and
+        // an error means that the newest chain cannot be continued.
         let planned_base = self.plan.base(series, &subject, &mut progress());
         let is_full_backup_due = planned_base == Ok(None);
         let base = match planned_base {
@@ -156,8 +168,10 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // After a short chain, more than `keep` chains stay, and may take the space of the next full backup. Only
-        // further backups make the oldest chain old enough to go. So try an incremental backup instead.
+        // The backup has failed, perhaps because the directory is full. After a chain has ended early, more than `keep`
+        // chains stay, and may take the space that the next full backup needs. The oldest chain is deleted only after
+        // further backups, so the directory would stay full. To get out of this, try an incremental backup instead,
+        // which is smaller, even though the newest chain already has all its planned increments.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);
@@ -190,6 +204,7 @@ impl LockedRun<'_> {
             compression: Compression::Zstd,
         };
         backup::of_cluster(self.remote, job).await?;
+        // The archive gets its final name only if it can be read back, and this machine still has the lock.
         destination.keep_if(|written| {
             check_intact(&verify::of_file(written, &mut progress())?)?;
             self.check_lock()
@@ -197,14 +212,14 @@ impl LockedRun<'_> {
         Ok(archive)
     }
 
-    /// Delete the chains that are too many. Returns the number of their archives.
+    /// Delete the old chains that the plan does not keep. Returns the number of deleted archives.
     fn prune(&self, series: &Series) -> ExitResult<usize> {
         let Pruning { surplus, damage } = self.plan.pruning(series, &mut progress());
         for why in damage {
             warn(&format!("{why}; its chain stays, and does not count for --keep"));
         }
         self.check_lock()?;
-        // From the end, so that an interruption leaves whole chains.
+        // Delete the newest archives first. If the run is interrupted, no incremental backup has lost its base.
         for archive in surplus.iter().rev() {
             remove(&archive.path)?;
         }

@@ -1,5 +1,8 @@
 //! What this machine knows of its nightly backup: the settings and the last run, each in a local file, and the health
 //! of the backup, which `keelfs doctor` reports.
+//!
+//! The settings are a [`Plan`], which names the backup directory, and says how often backups are made and how many
+//! stay. The [`Series`] lists the archives in that directory.
 
 use crate::backup::nightly::{Plan, is_on_time};
 use crate::backup::series::{Series, start_of};
@@ -38,7 +41,7 @@ pub enum NightlyHealth {
     Bad { found: String, advice: String },
 }
 
-/// `None`: the nightly backup is off.
+/// Reads the settings. `None`: there are none, so the nightly backup is off.
 pub fn load() -> ExitResult<Option<Plan>> {
     let what = || format!("cannot use {SETTINGS}");
     match fs::read_to_string(SETTINGS) {
@@ -66,7 +69,7 @@ pub fn remove() -> ExitResult {
 }
 
 impl LastRun {
-    /// Without the file, this machine has made no backup.
+    /// If the file is missing or unreadable, the result says that this machine has made no backup.
     pub fn load() -> LastRun {
         fs::read(LAST_RUN).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
@@ -85,11 +88,12 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
     points.filter(|point| directory.starts_with(point)).find(|point| table::mounted_at(point).is_none())
 }
 
-/// Mounts the file system of the backup directory, if `/etc/fstab` lists it and it is not mounted. systemd tries a line
-/// of that file only once, at boot, when the file server may have been down.
+/// Mounts the file system of the backup directory, if `/etc/fstab` lists it and it is not mounted. That happens if the
+/// file server was down when this machine booted, because systemd tries a line of `/etc/fstab` only once.
 pub fn mount_missing(directory: &Path) -> ExitResult {
     let Some(point) = missing_mount(directory) else { return Ok(()) };
-    // The process of a FUSE mount would end with the service of the backup, so it needs a unit of its own.
+    // This code runs in the service of the backup, and systemd ends all processes of a service when the service ends.
+    // That would include the process of a FUSE mount, so let systemd make the mount, in a unit of its own.
     let mut command;
     if manager::has_systemd() {
         command = Command::new("systemctl");
@@ -101,11 +105,13 @@ pub fn mount_missing(directory: &Path) -> ExitResult {
     mounted.map(drop).context(|| format!("cannot use {}: {} is not mounted", directory.display(), point.display()))
 }
 
-/// The command that turns the timer on again. `None`: the timer runs, or this machine lacks its unit and so uses cron.
+/// The shell command that turns the timer on again, as advice for the user. `None`: the timer runs, or this machine has
+/// no systemd or no such timer, and so uses cron.
 fn command_for_timer() -> ExitResult<Option<String>> {
     if !manager::has_systemd() {
         return Ok(None);
     }
+    // This property says whether the timer starts at boot, and is empty if the timer is not installed.
     let at_boot = manager::property(TIMER, "UnitFileState")?;
     let has_unit = !at_boot.is_empty();
     let is_on = at_boot == "enabled" && manager::property(TIMER, "ActiveState")? == "active";
@@ -141,6 +147,7 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
     // The next backup is due some time after the newest one, or else after the nightly backup was turned on.
     let (since, found) = match series.archives.last() {
         Some(newest) => {
+            // This reads only the description with which the archive starts, and not its contents.
             if let Err(why) = start_of(&newest.path) {
                 return bad(format!("{} is unusable: {why}", newest.path.display()), NEW_CHAIN);
             }

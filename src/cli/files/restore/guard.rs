@@ -3,6 +3,9 @@
 //! `--replace` deletes all that the target contains, and the default target is the root. For example, `app.tar` is a
 //! backup of `/app`. `keelfs restore app.tar --replace` would delete the whole tree, and put the entries of `/app` into
 //! the root. That is refused, with the command that the user probably means.
+//!
+//! A backup records its path with escaped bytes, as in `\xff`, and from the root of the whole tree even if its
+//! certificate was scoped. The paths that are strings in this file are escaped in the same way.
 
 use crate::archive::Start;
 use crate::backup::restore::bash_word;
@@ -23,10 +26,11 @@ pub async fn check(
     old_names: &[Name],
     start: Option<&Start>,
 ) -> ExitResult {
-    let Some(first) = old_names.first() else { return Ok(()) };
+    let Some(first_old_name) = old_names.first() else { return Ok(()) };
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
 
-    // If the saved directory was below the target, `below` leads there from the target, and `own_path` from the root.
+    // `below` and `own_path` are set only if the saved directory was below the target. If a backup of `/srv/app` is
+    // restored into `/srv`, then `below` is `app`, and `own_path`, where the backup belongs, is `/srv/app`.
     let target = remote.whole_path(path);
     let saved = start.map(|start| saved_path(start, args));
     let below = saved.as_ref().and_then(|saved| relative_path(saved, &target));
@@ -42,17 +46,20 @@ pub async fn check(
         };
         return refused(format!(
             "it is not empty, it contains {}; name a new directory, or {how}",
-            for_stderr(first.as_bytes())
+            for_stderr(first_old_name.as_bytes())
         ));
     }
 
-    // A directory would replace one of its former ancestors. That is probably a mistake if the user has named no
-    // target, or if the backup seems to come from this tree.
+    // The saved directory would replace one of its former ancestors. That is probably a mistake if the user has named
+    // no target, or if the backup seems to come from this tree. Only in the second case can `--force` override this.
     if let (Some(start), Some(below), Some(own_path)) = (start, below, own_path) {
         let cluster = remote.cluster().await?;
+        // A cluster supersedes the one from which `keelfs recover` has made it.
         let is_of_this_cluster = cluster == start.cluster || lineage::supersedes(cluster, start.cluster);
-        let is_first_name = |name: &Name| below.split('/').next() == Some(&name.as_bytes().escape_ascii().to_string());
-        let is_from_here = is_of_this_cluster || old_names.iter().any(is_first_name);
+        // A backup of another cluster also seems to come from here if the target contains the first name of `below`.
+        let first_name_of_below = below.split('/').next();
+        let leads_to_saved = |name: &Name| first_name_of_below == Some(&name.as_bytes().escape_ascii().to_string());
+        let is_from_here = is_of_this_cluster || old_names.iter().any(leads_to_saved);
         if args.path.is_none() || (is_from_here && !args.force) {
             return refused(format!(
                 "this restores only {own_path}, and everything else in {path} would be deleted. To put it back: `{}`. To \
@@ -81,7 +88,7 @@ fn relative_path<'a>(path: &'a str, ancestor: &str) -> Option<&'a str> {
     if rest.is_empty() { None } else { Some(rest) }
 }
 
-/// Where the restored directory was when it was saved, as in [`Start::path`].
+/// The path that the restored directory had when it was saved: that of the backup, followed by that in `--only`.
 pub fn saved_path(start: &Start, args: &RestoreArgs) -> String {
     match args.only.as_ref().filter(|only| !only.is_root()) {
         Some(only) => format!("{}{}", start.path.trim_end_matches('/'), escaped(only)),
@@ -89,7 +96,8 @@ pub fn saved_path(start: &Start, args: &RestoreArgs) -> String {
     }
 }
 
-/// The command that restores the same files in place of another target. A dry run stays one.
+/// The command line, as advice for the user, that restores the same files with `--replace` into another target. It
+/// keeps the user's other flags, including `--dry-run`, but not `--force`.
 fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     let mut words = vec![format!("keelfs restore {} {}", shell_word(&args.archive), bash_word(escaped_target))];
     words.extend(args.then.iter().map(|increment| format!("--then {}", shell_word(increment))));
@@ -98,7 +106,7 @@ fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     words.extend(args.no_expiry.then(|| "--no-expiry".into()));
     words.extend(args.dry_run.then(|| "--dry-run".into()));
     words.push("--replace".into());
-    // Without these, the command could replace the files of another cluster.
+    // Without the flags that select the cluster, the command could replace the files of another cluster.
     words.extend(args.remote.node.iter().map(|nodes| format!("--node {}", shell_word(nodes.to_string().as_ref()))));
     words.extend(args.remote.dir.iter().map(|dir| format!("--dir {}", shell_word(dir))));
     words.extend(args.remote.tls.iter().map(|keys| format!("--tls {}", shell_word(keys))));

@@ -2,6 +2,10 @@
 //!
 //! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses calls that
 //! would delete more than their user can mean, and [`report`] tells the effects.
+//!
+//! The archives are a full backup and its incremental backups, or one archive of another program. A backup begins with
+//! a *start*, which says what was saved, and as of which log entry. The *members* of an archive are its names. They are
+//! first created in a hidden directory ([`Staging`]), and get to the target only if all archives are intact.
 
 mod guard;
 pub mod report;
@@ -25,6 +29,7 @@ use std::time::Duration;
 pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
     let sources = sources::open_all(&args)?;
+    // The target is optional, so `paths` has one path or none.
     let path = paths.pop().unwrap_or_else(TreePath::root);
     if let Some(given) = &args.path
         && !args.dry_run
@@ -47,12 +52,14 @@ async fn run(
     let last_start = sources.last().and_then(|source| source.start.clone());
     let entry = last_start.as_ref().map(|start| start.entry);
 
+    // Check the target before anything is changed. `plan.old_names` lists what the target contains now.
     let is_backup = first_start.is_some();
     let mut plan = Plan::new(tree, path, is_backup).await?;
     plan.is_forced = args.force;
     guard::check(remote, args, path, &plan.old_names, first_start.as_ref()).await?;
-    let replaces = !plan.old_names.is_empty();
+    let replaces_files = !plan.old_names.is_empty();
     if args.replace {
+        // Programs such as databases may still be using the files that would be replaced.
         report::check_users(tree, path, args.force, args.dry_run).await?;
     }
 
@@ -66,21 +73,25 @@ async fn run(
         return dry_run(tree, path, entry, sources, output).await;
     }
 
-    // The files are created in a hidden directory, and get to the target only if all archives are intact.
     let archives = sources.len();
     let mut signals = Signals::listen()?;
+
+    // Programs may keep the former files open. This filter selects those files, for a warning after the restore. If the
+    // backup was made of this same path, they include the files of a directory that was deleted there earlier.
     let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
+
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
-    // A later archive may delete what exceeds a limit, so the upload must know whether one follows.
-    let is_alone = archives == 1 || args.only.is_some();
-    let upload = staging.upload(is_alone);
+    // The upload can fail as soon as it exceeds a limit of the target, such as a quota. It must not if a later archive
+    // may delete the excess. With `--only`, just the files that remain at the end are uploaded.
+    let checks_limits = archives == 1 || args.only.is_some();
+    let upload = staging.upload(checks_limits);
     let mut expired = 0;
     let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut signals)).await?;
 
     report::warn_of_expired(expired);
-    let users = report::warn_of_users(tree, &deleted_files_filter, replaces).await;
+    let users = report::warn_of_users(tree, &deleted_files_filter, replaces_files).await;
     if args.schedules {
         let schedules = last_start.map(|start| start.schedules).unwrap_or_default();
         restore_schedules(tree, path, &schedules).await?;
@@ -119,6 +130,7 @@ async fn dry_run(
     output.show(&output::with_path(path, object), || report::summary(&effects))
 }
 
+/// `--schedules`: sets the schedules of snapshots that the backup has saved. `path` is only for an error message.
 async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSchedule]) -> ExitResult {
     if schedules.is_empty() {
         console::warn("the archive has no schedules of snapshots");
@@ -130,6 +142,7 @@ async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSch
     Ok(())
 }
 
+/// A signal, such as that of Ctrl-C, interrupts a restore, and the warnings of a restore go to standard error.
 impl Observer for Signals {
     async fn interrupted(&mut self) {
         self.next().await;
@@ -140,11 +153,13 @@ impl Observer for Signals {
     }
 }
 
-/// Create everything in the hidden directory, and verify the archives. Returns the number of members, and the result of
-/// the upload. `expired` gets the number of files that have expired since the backup.
+/// Create everything in the hidden directory, and verify the archives. Returns the number of members, and the
+/// attributes that the target itself gets at the end ([`Top`]). `expired` gets the number of files that have expired
+/// since the backup.
 async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize) -> Result<(u64, Top), Error> {
     let mut members = 0;
     let mut bytes = 0;
+    // This outlives the loop, because an error of `upload.finish` is reported under the name of the last archive.
     let mut archive_name = String::new();
     let mut progress = Progress::new();
     for source in sources {

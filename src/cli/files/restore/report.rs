@@ -3,6 +3,8 @@
 //!
 //! A program that has a file open keeps the old file when a restore replaces it, and what it writes there is lost. So
 //! [`check_users`] looks for such programs before the restore, and [`warn_of_users`] names their mounts afterwards.
+//! The *users* of a file are such programs, or their mounts. An [`Effect`] is one name that a restore creates, changes
+//! or removes.
 
 use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_files};
 use crate::cli::files::stat::kind;
@@ -19,14 +21,16 @@ use serde_json::{Value, json};
 use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
-/// Within this time, a mount has answered whether it uses a deleted file.
+/// After a file is deleted, each mount counts as its user until the mount reports otherwise. Within this time, a
+/// working mount has done so.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// A mount that has sent nothing for so long has missed a renewal of its session.
 const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The most signs of use, such as running databases, that one warning names.
 const SIGNS_SHOWN_MAX: usize = 10;
-/// The advice for programs that use replaced files. Databases come first, because a plain restart is what damages them.
+/// The advice for programs that use replaced files. It begins with databases, because the restart that helps other
+/// programs damages a database.
 const REMEDY: &str = "If such a program is a database whose files you have restored, a restart is not enough: stop it, \
                       restore it again with --replace, which undoes all later changes in its directory, and only then \
                       start it. Restart the other programs, or their containers";
@@ -68,8 +72,8 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Checks the target before it is replaced. A running database there refuses the restore, unless it is forced. Other
-/// signs of use cause a warning, and a question if the user is at a terminal.
+/// Checks whether programs use the target, before it is replaced. If a database runs there, this fails, unless the
+/// restore is forced or a dry run. Other signs of use cause a warning, and a question if the user is at a terminal.
 pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
@@ -85,7 +89,8 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
     if signs.is_empty() && has_locks(tree, target).await {
         signs.push("programs hold locks in the target".into());
     }
-    // This takes two seconds. A script cannot answer, and is told after the restore which mounts use replaced files.
+    // Asking the mounts for open files takes two seconds, so it is done only if a user can answer the question below. A
+    // script is told after the restore which mounts use replaced files.
     if signs.is_empty() && !is_forced && stdin().is_terminal() {
         for mount in mounts_with_open_files(tree, target).await? {
             signs.push(format!("programs on a mount ({}) have files open in the target", printable(mount.as_bytes())));
@@ -104,6 +109,7 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
         return Ok(());
     }
     let answer = output::confirm(&format!("Replace {target} anyway?"))?;
+    // Without a terminal there is no answer, and the restore goes ahead.
     if answer == Some(false) {
         return Err(ExitError::failed(format!("{target} was not changed")));
     }
@@ -114,9 +120,12 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
 /// certificate.
 async fn has_locks(tree: &Client, target: &TreePath) -> bool {
     let Ok(target) = tree.resolve(target).await else { return false };
+    // A page of the answer may be empty although more follow. `next` is the inode after which the next page begins; no
+    // inode has the number 0.
     let mut next = Some(Ino(0));
+    let files_max = 1;
     while let Some(after) = next
-        && let Ok(locked) = tree.ask(ask::locks(target.ino, after, 1)).await
+        && let Ok(locked) = tree.ask(ask::locks(target.ino, after, files_max)).await
     {
         if !locked.files.is_empty() {
             return true;
@@ -126,15 +135,18 @@ async fn has_locks(tree: &Client, target: &TreePath) -> bool {
     false
 }
 
-/// Warn of the mounts whose programs may still use deleted files, and return them. `None`: the cluster does not tell,
-/// because the certificate is scoped or a node is old.
-pub async fn warn_of_users(tree: &Client, place: &DeletedFilesFilter, has_replaced: bool) -> Option<Vec<String>> {
+/// After a restore: warn of the mounts whose programs may still use the deleted files that `filter` selects, and return
+/// the labels of these mounts. A mount needs a moment to report that it uses none, so this asks for [`ANSWER_TIME`].
+///
+/// `None`: the cluster does not tell, because the certificate is scoped or a node is old. That causes a warning only if
+/// the restore has replaced files (`has_replaced`).
+pub async fn warn_of_users(tree: &Client, filter: &DeletedFilesFilter, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
     loop {
-        match tree.proxy.nodes().users_of_deleted(place, tree.deadline()).await {
+        match tree.proxy.nodes().users_of_deleted(filter, tree.deadline()).await {
             Ok(users) if users.is_empty() => return Some(users),
             Ok(users) if Instant::now() >= end => {
-                name_users(tree, place, &users).await;
+                name_users(tree, filter, &users).await;
                 return Some(users);
             }
             Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
@@ -150,7 +162,8 @@ pub async fn warn_of_users(tree: &Client, place: &DeletedFilesFilter, has_replac
 }
 
 /// Prints the warnings about `users`, the labels of the mounts that may still use deleted files.
-async fn name_users(tree: &Client, place: &DeletedFilesFilter, users: &[String]) {
+/// A silent mount cannot report, and is among `users` even if it uses nothing. So it gets a milder warning.
+async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
     let is_silent = |user: &&String| {
         let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
@@ -165,9 +178,10 @@ async fn name_users(tree: &Client, place: &DeletedFilesFilter, users: &[String])
         ));
     }
 
-    // The cluster knows the parent of a deleted directory, but not its name, so `users` includes the users of deleted
-    // directories beside the target. Ask again without those.
-    let target = DeletedFilesFilter { within: place.within.clone(), directories_in: None };
+    // The cluster knows the parent of a deleted directory, but not its name. So `filter.directories_in` selects all
+    // directories that were deleted beside the target, and `users` may include mounts that use only those. Ask again
+    // without that part of the filter, to learn which mounts certainly use files of the target.
+    let target = DeletedFilesFilter { within: filter.within.clone(), directories_in: None };
     let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
     for user in &active {
         let doubt = if certain.contains(user) { "" } else { " of the target or of a directory beside it" };

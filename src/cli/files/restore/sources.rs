@@ -1,6 +1,8 @@
 //! Opens and reads the archives of a restore: a full backup and its incremental backups, or another program's archive.
 //!
-//! A thread reads each archive, and sends its items over a channel, so that a slow or silent pipe delays nothing else.
+//! An archive is read as a sequence of *items*. An item is a *member* (a file, a directory or a link, with its name and
+//! attributes), or a further piece of the content of a large file. A thread reads each archive, and sends its items
+//! over a channel, so that a slow or silent pipe does not block the task of the restore.
 
 use crate::archive::{Item, Member, MemberKind, Reader, Start};
 use crate::backup::restore::{Selection, Selector, drop_expiry};
@@ -16,7 +18,7 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::{Receiver, channel};
 
-/// Items that are read ahead. Each has up to 1 MiB.
+/// How many items the thread reads ahead. Each has up to 1 MiB.
 const AHEAD: usize = 32;
 
 /// An opened archive.
@@ -29,7 +31,7 @@ pub struct OpenArchive {
     pub drops_expiries: bool,
     path: PathBuf,
     reader: Reader,
-    /// Set if only one directory is restored (`--only`).
+    /// With `--only`: the members that belong to the chosen directory. All others are skipped.
     selection: Option<Selection>,
 }
 
@@ -38,13 +40,15 @@ pub struct Items {
     name: String,
     /// `Ok(None)` marks the end of an intact archive.
     received: Receiver<Result<Option<Item>, String>>,
+    /// keelfs has made the archive, and not another program.
     is_backup: bool,
     /// The number of extended attributes of other systems that were left out.
     foreign_xattrs: usize,
 }
 
-/// Open the archives, and check that each increment continues the one before.
+/// Open the archives in the order of their restore, and check that each incremental backup continues the one before.
 pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
+    // A directory of nightly backups, or an incremental backup in such a directory, stands for a whole chain.
     let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
     paths.extend_from_slice(&args.then);
     match paths.iter().filter(|path| *path == Path::new("-")).count() {
@@ -68,7 +72,9 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
             ));
         }
         let mut source = open(&path)?;
+        // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory.
         source.reader.needs_all_files = args.replace;
+        // `None`: this is the first archive. `Some(None)`: the archive before it is not a backup of keelfs.
         let previous_start = sources.last().map(|previous| previous.start.as_ref());
         if let Some(why) = series::misplaced(previous_start, source.start.as_ref()) {
             return Err(unusable(&source.name, &why).into());
@@ -83,8 +89,9 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
 pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResult<Vec<OpenArchive>> {
     let mut selector = Selector::default();
     let mut progress = Progress::new();
-    let mut again = Vec::new();
+    let mut reopened_archives = Vec::new();
     for (archive, source) in sources.into_iter().enumerate() {
+        // Reading consumes `source`, so open the file a second time for the restore itself.
         let reopened = open(&source.path)?;
         if reopened.start != source.start {
             return Err(unusable(&source.name, "it was replaced meanwhile; repeat the restore").into());
@@ -92,7 +99,7 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
         let mut items = source.read();
         let mut members = 0;
         let mut bytes = 0;
-        // `Items::next` would warn of the attributes of all directories.
+        // This does not use `Items::next`, which would warn of dropped attributes even outside the chosen directory.
         while let Some(item) = items.receive().await? {
             bytes += data_bytes(&item);
             if let Item::Member(member, _) = item {
@@ -101,15 +108,16 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
             }
             progress.count("reading", members, bytes);
         }
-        again.push(reopened);
+        reopened_archives.push(reopened);
     }
 
     let without_first_slash = &directory.as_bytes()[1..];
-    let Some(selections) = selector.select(without_first_slash, again.len()) else {
-        return Err(no_directory(&again[again.len() - 1], directory).into());
+    let Some(selections) = selector.select(without_first_slash, reopened_archives.len()) else {
+        let last = &reopened_archives[reopened_archives.len() - 1];
+        return Err(no_directory(last, directory).into());
     };
     let selected = |(source, selection)| OpenArchive { selection: Some(selection), ..source };
-    Ok(again.into_iter().zip(selections).map(selected).collect())
+    Ok(reopened_archives.into_iter().zip(selections).map(selected).collect())
 }
 
 fn no_directory(last: &OpenArchive, directory: &TreePath) -> Error {
@@ -190,7 +198,8 @@ impl Items {
         next.map_err(|why| unusable(&self.name, &why))
     }
 
-    /// Change a member of another program's archive as tar would when it extracts it into a mount.
+    /// Change a member of another program's archive as tar would when it extracts it into a mount: only root keeps the
+    /// owners, symbolic links have no mode or ACL of their own, and unsupported extended attributes are dropped.
     fn adapt(&mut self, member: &mut Member) {
         let user = own_credentials();
         if user.uid != 0 {
@@ -202,14 +211,17 @@ impl Items {
             member.xattrs.retain(|(name, _)| AclKind::named(name).is_none());
         }
         let before = member.xattrs.len();
-        member.xattrs.retain(|(name, _)| is_known(name));
+        member.xattrs.retain(|(name, _)| is_restorable(name));
         self.foreign_xattrs += before - member.xattrs.len();
     }
 }
 
-/// Whether an extended attribute can be restored: a mount supports it, and it describes a file. Setting one of keelfs's
-/// other virtual attributes, such as `user.keelfs.cas`, would execute a command.
-fn is_known(name: &[u8]) -> bool {
+/// Whether an extended attribute can be restored.
+///
+/// keelfs does not store its own attributes, `user.keelfs.*`, but interprets them, and calls them *virtual*. Only those
+/// that describe a file are restored: setting another one, such as `user.keelfs.cas`, would execute a command. Any
+/// other attribute must be an ACL, or be in a namespace that a mount supports.
+fn is_restorable(name: &[u8]) -> bool {
     match virtual_name(name) {
         Some(suffix) => matches!(Virtual::named(suffix), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),
         None => {
