@@ -2,6 +2,9 @@
 //!
 //! For example, `keelfs lock /backup.lock -- ./backup` waits for the lock, runs `./backup`, and ends with that
 //! program's exit code. This file acquires the lock. [`supervise`] runs the command, and stops it if the lock is lost.
+//!
+//! With `--publish FILE=VALUE`, the holder also creates a file that exists as long as it has the lock, for example to
+//! tell others its host name. Such files are called *published* here.
 
 use crate::cli::access::{self, Change};
 use crate::cli::args::values::duration;
@@ -23,6 +26,7 @@ pub fn lock(args: LockArgs) -> ExitResult {
         let path = &paths[0];
         let published = &paths[1..];
         access::check(&remote, &args.path, path, Change::Create).await?;
+        // A published file is removed again with the lock, so the mount must allow its removal.
         for ((given, _), file) in args.publish.iter().zip(published) {
             access::check(&remote, given, file, Change::Unlink).await?;
         }
@@ -38,15 +42,16 @@ async fn run(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreeP
     let lock = tokio::select! {
         lock = acquire(tree, args, path, published) => lock?,
         never = warn_of_timeout(args, path) => match never {},
-        // A shell reports the end by a signal with this exit code.
+        // A signal ends the wait. The exit code is the one with which a shell reports the end by that signal.
         signal = signals.next() => return Ok(128 + signal.as_raw()),
     };
     supervise(&args.command, &lock, path, signals).await
 }
 
-/// Warns a user who seems to expect that `--timeout` limits the wait for the lock, as it does in flock(1). Never
-/// returns.
+/// In flock(1), `--timeout` limits the wait for the lock, but here `--wait` does. If the user has given only
+/// `--timeout`, this warns when that time has passed. It never returns, so that the wait for the lock continues.
 async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
+    // The parsed arguments do not say whether the flag was given, so compare its value with the default.
     let has_timeout_flag = duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout);
     if has_timeout_flag && args.wait.is_none() {
         tokio::time::sleep(args.remote.timeout).await;

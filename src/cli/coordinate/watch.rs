@@ -28,8 +28,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const QUIET_TIME: Duration = Duration::from_millis(100);
 /// A burst ends after this time even if events keep coming.
 const BURST_TIME: Duration = Duration::from_secs(2);
-/// How long the check of the watched path may take.
-const HINT_TIME: Duration = Duration::from_secs(5);
+/// How long [`warn_if_silent`] may delay the first events.
+const CHECK_TIME: Duration = Duration::from_secs(5);
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -42,10 +42,11 @@ pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let watch = async |tree: &Client| {
         let watcher = tree.watch(path, options).await?;
-        // Without a majority, events are worth waiting for, and a hint is not.
-        let _ = timeout(HINT_TIME, warn_if_silent(remote, tree, path, args.since)).await;
+        // The check of the path only prints warnings. If the cluster loses its majority now, give that check up, and go
+        // on to wait for events.
+        let _ = timeout(CHECK_TIME, warn_if_silent(remote, tree, path, args.since)).await;
         match &args.exec {
-            Some(command) => execute(tree, watcher, &args, path, command, output).await,
+            Some(command) => run_after_changes(tree, watcher, &args, path, command, output).await,
             None => print_events(watcher, output).await,
         }
     };
@@ -57,7 +58,7 @@ async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
     let mut reader_ended = std::pin::pin!(output::reader_ended());
     loop {
         let events = tokio::select! {
-            events = next(&mut watcher) => events?,
+            events = next_events(&mut watcher) => events?,
             () = &mut reader_ended => return Ok(()),
         };
         let has_reader = console::raw(&lines(&events, output))?;
@@ -67,28 +68,40 @@ async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
     }
 }
 
-/// Warns if the path may never get the events that the user expects. That is no error, because a path that does not
-/// exist may be watched.
+/// Warns if the path may never get the events that the user expects, because it leads through a symbolic link or does
+/// not exist. That is no error, because a path that does not exist may be watched. `since` is the index in `--since`.
 async fn warn_if_silent(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
     match tree.real_path(path).await {
         Ok(real) if real != *path => warn(&format!(
             "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
         )),
+        // The path has a link that cannot be followed, such as one that leads out of the tree.
         Err(error) if error.kind() == ErrorKind::WrongKind => warn(&format!("{path} gets no events of files: {error}")),
-        // The path exists, or the cluster cannot tell.
-        _ if tree.find(path).await != Ok(None) => {}
-        _ => match hints::for_path(remote, path).await {
-            Some(hint) => warn(&format!(
-                "{path} does not exist: paths begin at the root of the tree, not of this machine; {hint}"
-            )),
-            None if since.is_some() => {}
-            None => warn(&format!("{path} does not exist yet; waiting for it")),
-        },
+        _ => warn_if_missing(remote, tree, path, since).await,
     }
 }
 
-/// The next events, however long the cluster is out of reach.
-async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
+/// Warns if the cluster answers that the path does not exist.
+async fn warn_if_missing(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
+    let is_missing = tree.find(path).await == Ok(None);
+    if !is_missing {
+        return;
+    }
+
+    // If the user has given a local path in a mount by mistake, the hint names the same file's path in the tree.
+    if let Some(hint) = hints::for_path(remote, path).await {
+        warn(&format!("{path} does not exist: paths begin at the root of the tree, not of this machine; {hint}"));
+        return;
+    }
+
+    // With `--since`, a missing path may still have events: those of its past, up to its removal.
+    if since.is_none() {
+        warn(&format!("{path} does not exist yet; waiting for it"));
+    }
+}
+
+/// Waits for the next events, however long the cluster is out of reach.
+async fn next_events(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
     let mut has_warned = false;
     loop {
         match watcher.next().await {
@@ -106,9 +119,10 @@ async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
 
 /// `--exec`: runs the command at the start, and after each burst of changes.
 ///
-/// No events are read while the command runs, because the nodes keep them. If the nodes no longer have them, the
-/// command gets a `rescan` event instead.
-async fn execute(
+/// No events are read while the command runs: the nodes keep a history of recent events, from which the watcher
+/// continues. If that history no longer reaches back far enough, the command gets a `rescan` event instead, which says
+/// that anything may have changed.
+async fn run_after_changes(
     tree: &Client,
     mut watcher: Watcher,
     args: &WatchArgs,
@@ -116,16 +130,19 @@ async fn execute(
     command: &OsStr,
     output: Output,
 ) -> ExitResult {
-    // Something may have changed before the start.
+    // The first run gets the events that `--since` or `--initial` asks for. Without these flags it gets `rescan`,
+    // because anything may have changed before the start.
     let mut events = match args.since {
-        Some(_) => next(&mut watcher).await?,
+        Some(_) => next_events(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),
         None => vec![rescan(&watcher, path)],
     };
-    // SIGTERM lets a running command complete, so that it does not overlap with the command of the next `keelfs watch`.
+
+    // SIGTERM is caught, and acted on only between two runs. So a running command completes, and does not overlap with
+    // the command of a restarted `keelfs watch`.
     let mut terminated = listen(Signal::TERM)?;
     loop {
-        run(command, &lines(&events, output))?;
+        run_command(command, &lines(&events, output))?;
         let next_burst = tokio::select! {
             next_burst = burst(&mut watcher) => next_burst,
             _ = terminated.recv() => return Ok(()),
@@ -142,16 +159,16 @@ async fn execute(
 
 /// Waits for an event, and collects those that follow it closely.
 async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
-    let mut events = next(watcher).await?;
+    let mut events = next_events(watcher).await?;
     let end = Instant::now() + BURST_TIME;
-    while let Ok(more) = timeout_at(end.min(Instant::now() + QUIET_TIME), next(watcher)).await {
+    while let Ok(more) = timeout_at(end.min(Instant::now() + QUIET_TIME), next_events(watcher)).await {
         events.extend(more?);
     }
     Ok(events)
 }
 
 /// Runs the command. Its failure is only a warning: it runs again after the next change.
-fn run(command: &OsStr, input: &[u8]) -> ExitResult {
+fn run_command(command: &OsStr, input: &[u8]) -> ExitResult {
     let status = run_in_shell(command, input).context(|| format!("cannot run {}", command.display()))?;
     if !status.success() {
         warn(&format!("{} has failed with {status}", command.display()));
@@ -160,7 +177,7 @@ fn run(command: &OsStr, input: &[u8]) -> ExitResult {
 }
 
 fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {
-    // The input is a file instead of a pipe, so that the command need not read it.
+    // The input is a file in memory. A full pipe would block this process if the command does not read its input.
     let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);
     file.write_all(input)?;
     file.rewind()?;
@@ -176,6 +193,7 @@ fn lines(events: &[Event], output: Output) -> Vec<u8> {
     events.iter().flat_map(|event| (line(event, output) + "\n").into_bytes()).collect()
 }
 
+/// Formats an event as fields separated by tabs, or as a JSON object. A rename also has the file's former path.
 fn line(Event { index, kind, path, version }: &Event, output: Output) -> String {
     let (word, from) = match kind {
         EventKind::Create => ("create", None),
@@ -188,7 +206,12 @@ fn line(Event { index, kind, path, version }: &Event, output: Output) -> String 
     };
     let paths = [("path", path)].into_iter().chain(from.map(|from| ("from", from)));
     if !output.json {
-        return paths.fold(format!("{index}\t{word}"), |line, (_, path)| line + "\t" + &escaped(path));
+        let mut line = format!("{index}\t{word}");
+        for (_, path) in paths {
+            line.push('\t');
+            line.push_str(&escaped(path));
+        }
+        return line;
     }
     let mut object = json!({ "index": index, "event": word, "version": version });
     for (field, path) in paths {
