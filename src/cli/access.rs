@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// What a subcommand does at a path. Each change creates a file that is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// Leaves an existing file as it is.
+    /// Only creates: an existing file stays as it is.
     Create,
     /// Changes the content or the expiry of a file, or the entries of a directory.
     Write,
@@ -33,11 +33,13 @@ pub enum Change {
     UnlinkAll,
 }
 
-/// Fails if `given` leads through a mount that would refuse this change. `path` is the same file in the tree.
+/// Fails if the argument `given` leads through a mount that would refuse this change. `path` is the path in the tree
+/// of the same file.
 pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: Change) -> ExitResult {
     let Some(typed) = resolve::through_mount(remote, given, path).await? else { return Ok(()) };
 
-    // A large tree takes long, so each directory has the whole time limit.
+    // Check the named path, and then each directory that a recursive change reaches. A large tree takes long, so each
+    // of these steps has the whole time limit. With `./` in front, even a bare name has a parent to check.
     let top = Path::new(".").join(typed);
     let mut unchecked = run_step(remote, path, top, move |local| check_top(local, change))?;
     while let Some(directory) = unchecked.pop() {
@@ -47,15 +49,16 @@ pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: 
     Ok(())
 }
 
-/// Checks the source of a move. `given` is the argument that names `from`.
+/// Like [`check`], for the source of a move from `from` to `to`. `given` is the argument that names `from`.
 pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to: &TreePath) -> ExitResult {
     check(remote, given, from, Change::Unlink).await?;
 
+    // A directory that gets another parent changes too, because it has the entry `..`.
     let keeps_parent = from.as_ref().parent() == to.as_ref().parent();
-    if keeps_parent || matches!(given, GivenPath::Tree(_)) {
+    let is_given_in_tree = matches!(given, GivenPath::Tree(_));
+    if keeps_parent || is_given_in_tree {
         return Ok(());
     }
-    // A directory that gets another parent changes too, because it has the entry `..`.
     let is_directory = remote.tree().await?.metadata(from).await.is_ok_and(|found| found.is_dir());
     if is_directory {
         check(remote, given, from, Change::Write).await?;
@@ -63,15 +66,16 @@ pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to
     Ok(())
 }
 
-/// Runs one step of the check of `path` with a time limit, because the mount may never answer. The step checks `local`,
-/// and returns the directories whose entries must be checked next.
+/// Runs `step` on the local path `local` with a time limit, because the mount may never answer. Returns what the step
+/// returns: the directories whose entries must be checked next. `path`, in the tree, is for the advice in an error.
 fn run_step(
     remote: &Remote,
     path: &TreePath,
     local: PathBuf,
     step: impl FnOnce(&Path) -> io::Result<Vec<PathBuf>> + Send + 'static,
 ) -> ExitResult<Vec<PathBuf>> {
-    let shown = shell_word(local.strip_prefix(".").ok().filter(|rest| *rest != "").unwrap_or(&local));
+    let without_dot = local.strip_prefix(".").ok().filter(|rest| *rest != "");
+    let shown = shell_word(without_dot.unwrap_or(&local));
     let result = within(remote.timeout, move || step(&local)).unwrap_or_else(|| Err(ErrorKind::TimedOut.into()));
     result.or_else(|why| {
         let exit = match why.kind() {
@@ -80,7 +84,7 @@ fn run_step(
             ErrorKind::TimedOut | ErrorKind::NotConnected => Exit::Unavailable,
             _ => Exit::Failed,
         };
-        // A path in the tree does not choose the mount's cluster.
+        // A local path also selects the cluster of its mount. A path in the tree does not, so `--node` may be needed.
         let advice = format!(
             "to bypass the mount, give the path in the tree, {}; if you have several clusters, also give --node",
             shell_word(path.as_ref())
@@ -98,9 +102,11 @@ fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
     let is_write = matches!(change, Change::Write | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
 
-    // Some subcommands write a link itself, and others its target. So for a link, both must be allowed.
+    // Given a symbolic link, some subcommands replace the link, which changes its parent, and others write to its
+    // target. So for a link, both must be allowed.
     let may_replace_link = is_write && is_link;
     let changes_parent = file.is_none() || is_unlink || may_replace_link;
+    // If the parent is missing too, the nearest existing ancestor is the directory that gets a new entry.
     if changes_parent && let Some(parent) = local.ancestors().skip(1).find(|above| above.exists()) {
         check_writable(parent)?;
     }
@@ -129,6 +135,7 @@ fn check_entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(subdirectories)
 }
 
+/// Asks the mount whether the caller may change this file. A change in a directory also needs the right to search it.
 fn check_writable(local: &Path) -> io::Result<()> {
     let search = if local.is_dir() { Access::EXEC_OK } else { Access::empty() };
     Ok(accessat(CWD, local, Access::WRITE_OK | search, AtFlags::EACCESS)?)

@@ -23,20 +23,21 @@ use toml::de::{DeTable, DeValue};
 const SERVE: &str = "serve";
 /// The flag that names the file. It has no key.
 const CONFIG: &str = "config";
-/// Columns of the comments in the default file.
+/// The width of the comments in the [`template`].
 const COMMENT_WIDTH: usize = 100;
-/// The settings of the package that differ from the defaults of `serve`.
+/// The keys and values that the [`template`] sets, because the package needs other values than the defaults of `serve`.
 const PACKAGE_SETTINGS: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
 
 /// A key of the file with its value, as flags of `serve`.
 struct Setting {
     /// clap's id of the flag.
     id: String,
-    /// One word for each value. A switch that is off has none.
+    /// The flag, once for each value, as in `--scrub-rate=4M`. Empty for a switch that is off.
     argv: Vec<OsString>,
 }
 
-/// The arguments of `serve` with those of its file, if it has one. `argv` is the whole command line.
+/// Completes the arguments of `serve` with the settings in the file that `--config` names, if any. `argv` is the whole
+/// command line, from which `args` was parsed.
 pub fn complete(args: ServeArgs, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
     match &args.config {
         Some(file) => with_file(file, argv),
@@ -44,7 +45,7 @@ pub fn complete(args: ServeArgs, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
     }
 }
 
-/// The settings in this file.
+/// Reads a node's settings for another subcommand than `serve`. A key that the file lacks gets the default of `serve`.
 pub fn load(file: &Path) -> ExitResult<Settings> {
     let ServeArgs { data, listen, tls, mount, options, .. } = with_file(file, vec!["keelfs".into(), SERVE.into()])?;
     Ok(Settings { data, listen, tls, mount, options })
@@ -74,6 +75,7 @@ fn reworded_for_file(error: &clap::Error) -> String {
 
 /// Inserts the settings that `argv` lacks after the word `serve`, and parses the result.
 fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
+    // The first parse only finds out which flags the command line has.
     let given = CommandLine::command().try_get_matches_from(&argv)?;
     let is_given = |id: &str| {
         given.subcommand().is_some_and(|(_, of_serve)| of_serve.value_source(id) == Some(ValueSource::CommandLine))
@@ -98,7 +100,7 @@ struct FileError {
 }
 
 fn parse_settings(text: &str) -> Result<Vec<Setting>, FileError> {
-    let serve = serve();
+    let serve = serve_command();
     let table = DeTable::parse(text).map_err(|error| FileError {
         offset: error.span().map_or(0, |span| span.start),
         why: error.message().to_owned(),
@@ -118,18 +120,18 @@ fn parse_setting(serve: &Command, name: &str, value: &DeValue) -> Result<Setting
         let known: Vec<_> = flags_with_key(serve).map(key).collect();
         return Err(format!("there is no setting {name:?}; the settings are {}", known.join(", ")));
     };
-    let argv = argv(arg, value).ok_or_else(|| format!("{name} must be {}", expected(arg)))?;
-    check(serve, &argv).map_err(|why| format!("{name}: {why}"))?;
+    let argv = to_argv(arg, value).ok_or_else(|| format!("{name} must be {}", expected_type(arg)))?;
+    check_value(serve, &argv).map_err(|why| format!("{name}: {why}"))?;
     Ok(Setting { id: arg.get_id().to_string(), argv })
 }
 
 /// clap's description of the subcommand `serve`.
-fn serve() -> Command {
+fn serve_command() -> Command {
     let line = CommandLine::command();
     line.find_subcommand(SERVE).cloned().unwrap_or_default()
 }
 
-/// The flags of `serve` that have a key.
+/// The flags of `serve` that have a key in the file: all but the hidden flags and `--config`.
 fn flags_with_key(serve: &Command) -> impl Iterator<Item = &Arg> {
     serve.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
 }
@@ -152,7 +154,7 @@ fn is_list(arg: &Arg) -> bool {
 }
 
 /// The type of value that the key of this flag takes, for an error message.
-fn expected(arg: &Arg) -> &'static str {
+fn expected_type(arg: &Arg) -> &'static str {
     match arg {
         _ if is_switch(arg) => "true or false",
         _ if is_number(arg) => "a number, or a string such as \"4M\"",
@@ -161,8 +163,8 @@ fn expected(arg: &Arg) -> &'static str {
     }
 }
 
-/// The words that give this flag this value. `None`: the value has the wrong type.
-fn argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
+/// Translates the value of a key into words of the command line. `None`: the value has the wrong type for the flag.
+fn to_argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
     let flag = match arg.get_long() {
         Some(long) => format!("--{long}"),
         None => format!("-{}", arg.get_short().unwrap_or_default()),
@@ -173,31 +175,42 @@ fn argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
         DeValue::String(text) => Some(vec![format!("{flag}={text}").into()]),
         DeValue::Integer(number) if is_number(arg) => Some(vec![format!("{flag}={number}").into()]),
         DeValue::Array(values) if is_list(arg) => {
-            let values = values.iter().map(|value| Some(format!("{flag}={}", value.get_ref().as_str()?).into()));
-            values.collect()
+            let mut argv = Vec::new();
+            for value in values.iter() {
+                let text = value.get_ref().as_str()?;
+                argv.push(format!("{flag}={text}").into());
+            }
+            Some(argv)
         }
         _ => None,
     }
 }
 
-/// Check the value of a single flag, to report the line. What several flags require of each other is checked later.
-fn check(serve: &Command, argv: &[OsString]) -> Result<(), String> {
+/// Lets clap parse one flag alone, so that the error for an invalid value can name the line of the file. Other errors
+/// are ignored here: the flag may require a second one, and [`with_settings`] parses all flags together later.
+fn check_value(serve: &Command, argv: &[OsString]) -> Result<(), String> {
     let argv = std::iter::once(SERVE.into()).chain(argv.iter().cloned());
     match serve.clone().try_get_matches_from(argv) {
         Err(why) if matches!(why.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
-            let line = || why.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
-            Err(why.source().map_or_else(line, |source| source.to_string()))
+            // Prefer the message of the value's own parser to clap's, which speaks of the flag.
+            if let Some(of_parser) = why.source() {
+                return Err(of_parser.to_string());
+            }
+            let message = why.to_string();
+            let first_line = message.lines().next().unwrap_or_default();
+            Err(first_line.trim_start_matches("error: ").to_owned())
         }
         _ => Ok(()),
     }
 }
 
-/// The file that the package installs: all settings, with the help of their flags.
+/// The file of settings that the package installs. It lists each key below the help of its flag. All keys but the
+/// [`PACKAGE_SETTINGS`] are commented out.
 pub fn template() -> String {
     let mut text = "# The settings of this machine's node, which keelfs.service uses. Each one has the name of a flag of `keelfs serve`.\n\
                     # After a change: systemctl restart keelfs\n"
         .to_owned();
-    for arg in flags_with_key(&serve()) {
+    for arg in flags_with_key(&serve_command()) {
         let key = key(arg);
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         text.push('\n');
@@ -295,7 +308,7 @@ mod tests {
     #[test]
     fn the_template_names_every_flag_and_can_be_used() {
         let template = template();
-        for arg in flags_with_key(&serve()) {
+        for arg in flags_with_key(&serve_command()) {
             assert!(
                 template.contains(&format!("\n{} = ", key(arg))) || template.contains(&format!("\n# {} = ", key(arg)))
             );

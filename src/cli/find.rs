@@ -10,6 +10,10 @@
 //!
 //! For example, on a machine with a node, `keelfs status` shows that node's cluster, even in a mount of another
 //! cluster. The user may not expect that, so a warning says which cluster is used.
+//!
+//! *The package's node* is the node that the installed file of settings, [`SETTINGS`], describes. The *origin* of a
+//! mount is what the mount tells about itself: the id of its cluster, and the addresses of the nodes. In names, `keys`
+//! means a certificate with its private key.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
@@ -40,8 +44,8 @@ pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
     }
 }
 
-/// Finds the cluster for a subcommand of this machine's node. Named nodes are reached with that node's certificate,
-/// unless the user gives another one.
+/// Finds the cluster for a subcommand that acts for `local`, the node of this machine. If the arguments name nodes, the
+/// subcommand connects to them with the certificate of `local`, unless the user gives another one.
 pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Remote> {
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
@@ -50,8 +54,10 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
     }
 }
 
-/// Finds the cluster for a subcommand with a path in `mount`. If all its paths are local paths, the mount's cluster
-/// comes right after a named one. Otherwise a path in the tree must mean what it always does, so the usual order holds.
+/// Finds the cluster for a subcommand that has a local path which leads into `mount`.
+///
+/// If the subcommand has only local paths, the mount's cluster comes before steps 2 to 4 of the module's list. If it
+/// also has a path in the tree, the usual order holds, so that this path means the same file as in other subcommands.
 pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -67,7 +73,9 @@ fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
         (None, Some(dir)) => return ClusterDir::load(dir)?.remote(args.timeout).map(Some),
         (None, None) => nodes_of_environment()?,
     };
-    nodes.map(|nodes| of_nodes(&nodes, Uuid::nil(), args)).transpose()
+    let Some(nodes) = nodes else { return Ok(None) };
+    let any_cluster = Uuid::nil();
+    of_nodes(&nodes, any_cluster, args).map(Some)
 }
 
 /// The cluster of these nodes. If `cluster` is nil, any cluster that responds at their addresses is accepted.
@@ -79,11 +87,11 @@ fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Re
 
 /// The cluster to use if none is named: steps 2 to 4 of the module's list.
 ///
-/// `local` takes the place of the package's node. `path_mount` is the mount of a path in the arguments, which counts if
-/// the working directory is in no mount.
+/// `local` is the node of this machine; `None` means the package's node. `path_mount` is the mount of a path in the
+/// arguments. Step 4 uses that mount if the working directory is in no mount.
 fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>) -> ExitResult<Remote> {
     let working_mount = Mount::of_working_directory();
-    if has_default_directory(working_mount.as_ref()) {
+    if has_default_trial_cluster(working_mount.as_ref()) {
         if args.tls.is_some() {
             return Err(ExitError::usage(format!(
                 "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
@@ -101,7 +109,10 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
     };
     if let Some(mount) = working_mount.as_ref().or(path_mount) {
         match (local.cluster()?, &mount.origin) {
+            // The machine has no cluster of its own, so step 4 applies.
             (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
+            // The machine's cluster wins over that of the mount. Its id is nil if the machine is only a client, which
+            // does not know the id.
             (Some((own, _)), Some(origin)) if !own.is_nil() && own.as_u128() != origin.cluster => {
                 let point = shell_word(&mount.entry.path);
                 warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
@@ -115,7 +126,7 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
 /// Warns if the trial cluster hides the cluster of this machine. A forgotten trial cluster in root's home would
 /// otherwise answer for the real one, unnoticed.
 fn warn_of_hidden_cluster(trial: &ClusterDir) {
-    // Some subcommands look for their cluster again and again.
+    // Some subcommands look for their cluster again and again, and must warn only once.
     static WARNED: Once = Once::new();
     let is_hidden = match node_of_package().and_then(|local| local.cluster()) {
         Ok(own) => own.is_some_and(|(cluster, _)| cluster != trial.config.cluster),
@@ -134,12 +145,14 @@ fn warn_of_hidden_cluster(trial: &ClusterDir) {
 /// The cluster that a mount shows, with the certificate that the caller would use for that cluster anyway. `None`: the
 /// mount does not tell its cluster, or the certificate needs root.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
+    // A trial cluster has its own certificates, which are used unless the user names one.
     let has_keys = client::keys_directory(args.tls.as_deref())?.is_some();
     if !has_keys && let Some(trial) = trial_cluster_of(mount) {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
-    // The advice of `Remote::of_machine` helps more than a refused connection.
+    // Without a certificate, the nodes would only refuse the connection. After `None`, the caller falls back on
+    // `Remote::of_machine`, whose error gives better advice.
     if !has_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }
@@ -152,15 +165,16 @@ fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
 pub fn trial_cluster(dir: &Path) -> ExitResult<ClusterDir> {
     let working_mount = if dir == Path::new(DEFAULT_DIR) { Mount::of_working_directory() } else { None };
     match working_mount {
-        Some(mount) if !has_default_directory(Some(&mount)) => trial_cluster_of(&mount).ok_or_else(|| {
+        Some(mount) if !has_default_trial_cluster(Some(&mount)) => trial_cluster_of(&mount).ok_or_else(|| {
             ExitError::failed("the working directory is in a mount of keelfs: name the cluster's directory with --dir")
         }),
         _ => ClusterDir::load(dir),
     }
 }
 
-/// Whether `./cluster` contains a trial cluster. `working_mount` is the mount of the working directory.
-fn has_default_directory(working_mount: Option<&Mount>) -> bool {
+/// Whether `./cluster` contains a trial cluster. `working_mount` is the mount of the working directory, if it is in
+/// one. If that mount does not answer in time, the result is `false`.
+fn has_default_trial_cluster(working_mount: Option<&Mount>) -> bool {
     let exists = || ClusterDir::exists(DEFAULT_DIR.as_ref());
     if working_mount.is_some() { within(LOOK_TIME, exists) == Some(true) } else { exists() }
 }
@@ -168,11 +182,15 @@ fn has_default_directory(working_mount: Option<&Mount>) -> bool {
 /// The trial cluster that a mount shows, if the cluster's directory is beside the mount point.
 fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
     let dir = mount.entry.path.parent()?.join(DEFAULT_DIR);
-    // Another user could have put anything there.
+    // Only a cluster that this user has created counts, because another user could have put anything there.
     let load_own = move || ClusterDir::load(&dir).ok().filter(ClusterDir::is_own);
-    let trial = within(HINT_TIME, load_own).flatten()?;
+    let Some(Some(trial)) = within(HINT_TIME, load_own) else {
+        // The directory has not answered in time, or contains no such cluster.
+        return None;
+    };
     let is_shown = match &mount.origin {
         Some(origin) => origin.cluster == trial.config.cluster.as_u128(),
+        // The mount does not tell its cluster, so look for its mount point in the settings of the trial cluster.
         None => trial.nodes().any(|node| node.mount.as_ref() == Some(&mount.entry.path)),
     };
     is_shown.then_some(trial)
@@ -184,13 +202,16 @@ fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
 /// `--data` names another node.
 pub fn node(args: &LocalArgs) -> ExitResult<Local> {
     let file_of_package = || Some(PathBuf::from(SETTINGS)).filter(|file| File::open(file).is_ok());
-    let names_other_node =
-        |data: &Path| args.config.is_none() && args.data.as_ref().is_some_and(|named| !is_same(named, data));
+    // Whether `--data`, without `--config`, names another directory than `package_data`.
+    let names_other_node = |package_data: &Path| {
+        args.config.is_none() && args.data.as_ref().is_some_and(|named| !is_same(named, package_data))
+    };
 
     let settings = match args.config.clone().or_else(file_of_package) {
         Some(file) => match config::load(&file) {
             Ok(settings) if names_other_node(&settings.data) => None,
             Ok(settings) => Some((file, settings)),
+            // An unusable file does not tell its data directory, so assume the default one.
             Err(_) if names_other_node(Path::new(DATA_DIRECTORY)) => None,
             Err(error) => return Err(error),
         },

@@ -15,8 +15,10 @@ use crate::machine::remote::Remote;
 use clap::{ArgMatches, FromArgMatches};
 use std::ffi::OsString;
 
-/// The hint for any subcommand that has failed. `None`: none of its absolute paths leads into a mount of its cluster.
+/// The hint for a subcommand that has failed, given its parsed command line. `None`: no absolute path in the arguments
+/// leads into a mount of the subcommand's cluster, if the path is read as a local one.
 pub fn after_failure(matches: &ArgMatches) -> Option<String> {
+    // The paths are among the arguments of the innermost subcommand, as in `keelfs snapshot restore`.
     if let Some((_, inner)) = matches.subcommand() {
         return after_failure(inner);
     }
@@ -24,15 +26,17 @@ pub fn after_failure(matches: &ArgMatches) -> Option<String> {
     if paths.is_empty() {
         return None;
     }
-    // Each subcommand with such paths has the arguments of a cluster.
+    // Each subcommand that takes paths in the tree also takes `RemoteArgs`, the flags that select a cluster.
     let mut args = RemoteArgs::from_arg_matches(matches).ok()?;
     args.timeout = args.timeout.min(HINT_TIME);
 
+    // Read each path as a local path, and keep those that lead into a mount.
     let mut in_mounts = Vec::new();
     for path in paths {
         match MountedPath::find(path.as_ref(), args.timeout) {
             Ok(Some(mounted)) => in_mounts.push((path, mounted)),
             Ok(None) => {}
+            // A mount may not answer, and each further path could wait for the whole time limit again.
             Err(_) => break,
         }
     }
@@ -44,7 +48,8 @@ pub fn after_failure(matches: &ArgMatches) -> Option<String> {
         let remote = find::cluster(&args)?;
         Ok(did_you_mean(&remote, &in_mounts).await)
     });
-    hint.ok().flatten()
+    // If the cluster cannot be found, there is no hint.
+    hint.unwrap_or(None)
 }
 
 /// The hint for one absolute path.
@@ -53,7 +58,8 @@ pub async fn for_path(remote: &Remote, path: &TreePath) -> Option<String> {
     did_you_mean(remote, &[(path.clone(), mounted)]).await
 }
 
-/// `paths` has each path as the user gave it, and where the same text leads as a local path.
+/// Words the hint. `paths` has each absolute path that the user gave, and the place in a mount to which the same text
+/// leads as a local path. `None`: no path would mean another file of this cluster if it were read so.
 async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Option<String> {
     let mut words = Vec::new();
     for (path, mounted) in paths {
@@ -66,9 +72,11 @@ async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Opt
     (!words.is_empty()).then(|| format!("did you mean {}?", words.join(" and ")))
 }
 
-/// The paths in the tree among a subcommand's arguments, which are found by their types.
+/// The paths in the tree among a subcommand's arguments. They are found by the types of the parsed values, so that this
+/// function need not know the subcommands.
 fn absolute_paths(matches: &ArgMatches) -> Vec<TreePath> {
     let mut given: Vec<GivenPath> = values(matches).collect();
+    // These pairs are the values of `lock --publish FILE=VALUE`.
     given.extend(values::<(GivenPath, OsString)>(matches).map(|(path, _)| path));
     given.extend(values::<TxnItem<GivenPath>>(matches).flat_map(TxnItem::paths));
     for copied in values::<CopyPath>(matches) {

@@ -53,9 +53,10 @@ use std::process::ExitCode;
 /// Parse the command line, run the subcommand, report an error, and return the exit code.
 pub fn main() -> ExitCode {
     let argv: Vec<_> = std::env::args_os().collect();
+    // mount(8) runs this program as its helper, with a command line in the syntax of mount(8).
     if let Some(args) = mount::helper::parse(&argv) {
-        let must_not_wait = false;
-        trace::start("warn", None, must_not_wait);
+        let log_in_background = false;
+        trace::start("warn", None, log_in_background);
         return mount::helper::run(args);
     }
 
@@ -63,15 +64,16 @@ pub fn main() -> ExitCode {
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output { json: line.json };
 
-    // A node or a mount must not stand still because nobody reads its log.
-    let must_not_wait = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
-    trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
+    // A node or a mount must not stand still because nobody reads its messages, so another thread writes them.
+    let log_in_background = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
+    trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), log_in_background);
 
     let is_serve = matches!(line.subcommand, Subcommand::Serve(_));
     match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(mut error) => {
-            // Only the supervisor of a node needs the exit code for a wrong setup.
+            // The exit code for a wrong setup is meant for the supervisor of a node, such as systemd. All other
+            // subcommands report a wrong setup as a plain failure.
             if error.exit == Exit::Setup && !is_serve {
                 error.exit = Exit::Failed;
             }
@@ -87,7 +89,7 @@ fn report_failure(mut error: ExitError, matches: &ArgMatches, output: Output) ->
     {
         error.message += &format!("; {hint}");
     }
-    // Without a message, the subcommand has printed the reason as its result.
+    // An empty message means that the subcommand has already printed the reason, as its result.
     if !error.message.is_empty() {
         output.error(&error);
     }
@@ -160,11 +162,11 @@ fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     }
 }
 
-/// A server logs `info`, all other subcommands `warn`.
+/// The default filter for the log messages of this subcommand. A node logs `info`, and most other subcommands `warn`.
 fn log_filter(subcommand: &Subcommand) -> &'static str {
     match subcommand {
         Subcommand::Serve(_) => LOG_FILTER,
-        // cron would mail each warning about a connection.
+        // cron runs `status --check`, and would mail each warning about a connection.
         Subcommand::Status(args) if args.check => "off",
         _ => "warn",
     }

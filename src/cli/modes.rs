@@ -19,7 +19,7 @@ pub fn of_source(source: &Path) -> u32 {
     file.map_or(0o666, |file| file.mode() & 0o777)
 }
 
-/// The local file that a copy to this path replaces or creates.
+/// The local file that a copy to this path replaces or creates, as an absolute path. Symbolic links are followed.
 pub fn target(path: &Path) -> Result<PathBuf> {
     match path.canonicalize() {
         Err(_) if path.is_symlink() => Err(Error::other("it is a symbolic link that leads to no file")),
@@ -30,11 +30,12 @@ pub fn target(path: &Path) -> Result<PathBuf> {
 /// Creates the hidden file that receives the new content of `target`.
 ///
 /// If the target does not exist, the file is created with the mode of the source, from which the kernel removes the
-/// umask, as it would for cp(1). Otherwise the file is private until [`install`].
+/// umask, as it would for cp(1). Otherwise the file is private until [`install`] gives it the target's mode.
 pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     let mode = match target.symlink_metadata() {
         Ok(old) if old.is_file() => {
-            // The caller's own file need not be writable: it may be an earlier copy of a read-only source.
+            // A rename could replace even a read-only target, so check the permission here, as cp(1) would. The
+            // caller's own file with a single name is exempt: it may be an earlier copy of a read-only source.
             let is_own = old.uid() == geteuid().as_raw() && old.nlink() == 1;
             if !is_own {
                 access(target, Access::WRITE_OK)?;
@@ -42,23 +43,28 @@ pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
             0o600
         }
         Ok(old) if !old.is_symlink() => return Err(Error::other("it exists and is not a regular file")),
+        // The target does not exist, or is a symbolic link that the copy will replace.
         _ => source_mode & 0o777,
     };
     let create = |path: &Path| File::options().read(true).write(true).create_new(true).mode(mode).open(path);
     hidden_beside(target, create)
 }
 
-/// Creates a file or a link under a hidden name in the directory of `target`. It is removed unless it is persisted.
+/// Lets `create` make a file or a link under a hidden name in the directory of `target`. The name is removed when the
+/// result is dropped, unless `persist` has renamed it.
 pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -> Result<NamedTempFile<T>> {
     tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(target.with_file_name("."), create)
 }
 
-/// Gives `target` the content of `copy`. An atomic rename does that, unless it would lose something, such as the
-/// target's other names or its owner: then the content is written in place.
+/// Gives `target` the content of `copy`, if possible by an atomic rename.
+///
+/// The content is written into the old file instead if a rename would lose something: the target's other names, an
+/// owner or attribute that the copy cannot get, or the connection to standard output, if that is open on the target.
 pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     let Some(old) = target.symlink_metadata().ok().filter(Metadata::is_file) else {
         return Ok(copy.into_temp_path().persist(target)?);
     };
+    // Open the copy now: below it may get a mode that forbids reading, and a failed rename deletes it.
     let mut content = File::open(copy.path())?;
 
     let is_stdout =
@@ -67,7 +73,7 @@ pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
         let adopted = adopt_attributes(copy.as_file(), target, &old);
         if adopted.is_ok() {
             match copy.persist(target) {
-                // The target is a mount point, as in containers.
+                // The target is a mount point, as in containers, and no rename can replace it. Write in place.
                 Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {}
                 renamed => return Ok(renamed.map(drop)?),
             }
@@ -83,7 +89,7 @@ pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
 fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
     fchown(copy, Some(old.uid()), Some(old.gid()))?;
 
-    // The copy may have inherited an ACL from its directory. If it has not, this call fails.
+    // Remove an ACL that the copy has inherited from its directory. If there is none, the call may fail harmlessly.
     let _ = fremovexattr(copy, "system.posix_acl_access");
     let mut list = vec![0; XATTR_LIST_BYTES_MAX];
     let mut value = vec![0; XATTR_VALUE_BYTES_MAX];
@@ -95,6 +101,7 @@ fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
         fsetxattr(copy, name, &value[..value_bytes], XattrFlags::empty())?;
     }
 
+    // Only root keeps the set-user-ID, set-group-ID and sticky bits.
     let kept_bits = if geteuid().is_root() { 0o7777 } else { 0o777 };
     copy.set_permissions(Permissions::from_mode(old.mode() & kept_bits))
 }

@@ -14,8 +14,10 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// The priority of an error in the journal; see `sd-daemon(3)`.
+/// The priority with which systemd's journal records an error message; see `sd-daemon(3)`.
 const ERROR_PRIORITY: u8 = 3;
+/// The width of a column that a table leaves out.
+const LEFT_OUT: usize = 0;
 
 /// The form in which a subcommand prints its result: text, or JSON with `--json`.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +46,7 @@ impl Output {
     pub fn error(self, error: &ExitError) {
         if self.json {
             let text = serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string();
+            // `Lines` writes to standard error, in order with the log messages.
             let _ = Lines.write_all(format!("{text}\n").as_bytes());
         } else {
             write_message(ERROR_PRIORITY, &error.message);
@@ -56,31 +59,34 @@ pub async fn reader_ended() {
     // SAFETY: standard output stays open.
     match unsafe { AsyncFd::register_with_interest(stdout(), Interest::ERROR) } {
         Ok(out) if out.ready(Interest::ERROR).await.is_ok() => {}
-        // Standard output is a file, which has no reader that could end.
+        // Standard output cannot be polled, as when it is a regular file. Then it has no reader that could end.
         _ => std::future::pending().await,
     }
 }
 
-/// Format a table. Columns with `-` in every cell are left out.
+/// Format a table. A column is left out if all its cells below the head are `-`.
 pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> String {
-    let has_values = |column: usize| cells.iter().any(|row| row[column] != "-");
     let rows: Vec<[String; N]> = std::iter::once(heads.map(String::from)).chain(cells.iter().cloned()).collect();
+
+    let has_values = |column: usize| cells.iter().any(|row| row[column] != "-");
     let widest = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(|column| if has_values(column) { widest(column) } else { 0 }).collect();
+    let widths: Vec<usize> = (0..N).map(|column| if has_values(column) { widest(column) } else { LEFT_OUT }).collect();
+
     let lines: Vec<String> = rows.iter().map(|row| table_line(row, &widths)).collect();
     lines.join("\n")
 }
 
-/// Format one row of a table. Columns of width 0 are left out.
+/// Format one row of a table, given the width of each column.
 fn table_line(row: &[String], widths: &[usize]) -> String {
-    let cells = row.iter().zip(widths).filter(|(_, width)| **width > 0);
-    // `format!` panics on a width above 65,535.
+    let cells = row.iter().zip(widths).filter(|(_, width)| **width != LEFT_OUT);
+    // The cells are padded by hand, because `format!` panics on a width above 65,535.
     let padded: Vec<String> =
         cells.map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count())).collect();
     padded.join("  ").trim_end().to_string()
 }
 
-/// Ask the user for confirmation. `None`: standard input is not a terminal.
+/// Ask the user a question, and return whether the answer is yes. `None`: standard input is not a terminal, so nobody
+/// was asked.
 pub fn confirm(question: &str) -> ExitResult<Option<bool>> {
     if !stdin().is_terminal() {
         return Ok(None);
@@ -116,12 +122,14 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A duration as the flags accept it. Days are the largest unit, because months and years are not whole days.
+/// Format a duration in the syntax that flags such as `--ttl` accept. Days are the largest unit, because humantime's
+/// months and years are not whole days.
 pub fn duration(time: Duration) -> String {
     const DAY_SECONDS: u64 = 86_400;
     let days = time.as_secs() / DAY_SECONDS;
     let rest = time - Duration::from_secs(days * DAY_SECONDS);
     match days {
+        // humantime needs no unit above days here, and writes the singular, `1day`.
         0 | 1 => humantime::format_duration(time).to_string(),
         _ if rest.is_zero() => format!("{days}days"),
         _ => format!("{days}days {}", humantime::format_duration(rest)),

@@ -3,8 +3,10 @@
 //! `mv` and `rm` of coreutils are the model. For example, `keelfs mv /note /archive/` fails if `/archive` is no
 //! directory, because the slash says that the user expects one. A [`TreePath`] remembers such details of its spelling.
 //!
-//! The checks of links keep a move or a copy from replacing a file by a link to that same file. That includes links
-//! whose target is a local path, which leave the tree and come back through a mount.
+//! If `/current` is a symbolic link to `/note`, then moving or copying that link to `/note` would replace the file by
+//! a link to itself. [`check_not_own_target`] refuses that. A link with an absolute target, such as `/srv/shared/note`,
+//! *leaves the tree*: only a machine can follow it, and it may lead back into the tree through a mount. So the checks
+//! also follow such links on this machine.
 
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
@@ -14,7 +16,7 @@ use crate::proxy::Failure;
 use rustix::fs::{FileType, Statx};
 use std::fmt::Display;
 
-/// The tree that `--snapshot` chooses, for reading.
+/// The client to read from: that of the snapshot which `--snapshot` names, or else `live`.
 pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
     Ok(match snapshot {
         Some(name) => live.snapshot(&name).await?.client,
@@ -24,17 +26,23 @@ pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client>
 
 /// Check a path at which a file is written, locked or read: only a directory's path may end with a slash.
 pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
-    if path.spelling().is_directory && !tree.metadata(path).await.is_ok_and(|found| found.is_dir()) {
+    if !path.spelling().is_directory {
+        return Ok(());
+    }
+    let is_directory = tree.metadata(path).await.is_ok_and(|found| found.is_dir());
+    if !is_directory {
         return Err(not_directory(path));
     }
     Ok(())
 }
 
-/// Check a path that is removed or moved.
+/// Check a path that is removed or moved: it must end with the file's own name, and with a slash only if the file is a
+/// directory.
 pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
+    // An alias is a local path whose last name only leads to the file: a mount point, or a link followed by a slash.
     if path.spelling().is_alias && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
     }
@@ -44,10 +52,10 @@ pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     Ok(())
 }
 
-/// Check the new path of what is moved.
+/// Check the target `to` of a move of `from`.
 pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> ExitResult {
-    // A file cannot move to `name/`. If it simply got that name, each file of a loop in a script would replace the one
-    // before.
+    // A file cannot move to `name/`. If the slash were ignored, a script that moves many files to `archive/` would
+    // rename each of them to `archive`, and so replace the file before it.
     if to.spelling().is_directory {
         let source = tree.metadata(from).await.map_err(|error| error.during("move", from))?;
         if !source.is_dir() {
@@ -67,6 +75,7 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
 pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> ExitResult {
     let is_same = match tree.real_path(link).await {
         Ok(real) => {
+            // A path that is no link leads to itself, and a link that leads to no file destroys nothing.
             let leads_there = link != to && real == *to;
             leads_there && inode(tree, to).await?.is_some()
         }
@@ -74,7 +83,7 @@ pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath)
         // The tree cannot follow the link, but the link may lead back into the tree through a mount.
         Err(_) => match target_inode(tree, link).await? {
             None => false,
-            target => inode(tree, to).await? == target,
+            Some(target) => inode(tree, to).await? == Some(target),
         },
     };
     if is_same { Err(own_target(link, to)) } else { Ok(()) }
@@ -85,7 +94,8 @@ pub fn own_target(link: impl Display, to: impl Display) -> ExitError {
     ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second"))
 }
 
-/// The inode of the tree to which a link leads, within the tree or through a mount of this machine.
+/// The inode of the tree to which a link leads, within the tree or through a mount of this machine. `None`: the link
+/// leads to no file of this tree.
 pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<Ino>> {
     match tree.real_path(link).await {
         Ok(real) => inode(tree, &real).await,
@@ -94,18 +104,21 @@ pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<I
     }
 }
 
-/// The inode of the tree that a local file is. `None`: the file is on no mount of this tree. A mount that does not tell
-/// its cluster may show this tree, and so counts as a mount of it.
+/// The inode number that a local file has in the tree. `None`: the file is on no mount of this tree.
+///
+/// A mount tells its cluster in its *origin*, an extended attribute. If the mount's cluster or this client's is
+/// unknown, the mount may show this tree, and so counts as a mount of it.
 pub fn mounted_inode(tree: &Client, file: Statx) -> Option<Ino> {
     let mount = our_mounts().find(|mount| u64::from(mount.id) == file.stx_mnt_id)?;
     let cluster = tree.proxy.nodes().cluster();
-    // Another mount may cover this one, and answer in its place.
+    // A later mount at the same path may cover this one, and answer in its place. The device tells the two apart.
     let origin = origin_at(mount.path).filter(|origin| origin.device == Some(mount.device));
     let is_foreign = !cluster.is_nil() && origin.is_some_and(|origin| origin.cluster != cluster.as_u128());
     (!is_foreign).then_some(Ino(file.stx_ino))
 }
 
-/// Whether a path leads to a directory, in the tree or on this machine. `None`: the path leads nowhere.
+/// Whether a path of the tree leads to a directory, also through a link that leaves the tree. `None`: the path leads
+/// nowhere.
 pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> Option<bool> {
     Some(match tree.real_path(path).await {
         Ok(real) => tree.metadata(real).await.ok()?.is_dir(),
@@ -117,9 +130,10 @@ pub fn is_directory(local: &Statx) -> bool {
     FileType::from_raw_mode(local.stx_mode.into()).is_dir()
 }
 
-/// The local file to which a link leads that leaves the tree. The tree cannot follow such a link. But this machine can,
-/// often back into a mount.
+/// The file of this machine to which `link` leads, if the link leaves the tree.
 pub async fn outside_target(tree: &Client, link: &TreePath) -> Option<Statx> {
+    // Follow the link's absolute target. If the tree cannot tell that target, let the kernel follow the link in a
+    // mount.
     let local = tree.way_out(link).await.or_else(|| local_path(link))?;
     local_target(&local)
 }
@@ -141,8 +155,8 @@ pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> Exi
     Ok(tree.real_directory(path).await.map_err(|error| error.during(action, path))?)
 }
 
-/// The inode at a path. `None`: the path leads to no file. If the cluster does not answer, that is an error, so that no
-/// check passes for this reason.
+/// The inode at a path. `None`: the path leads to no file. A cluster that does not answer gives an error instead of
+/// `None`, so that no check passes only because of an outage.
 pub async fn inode(tree: &Client, path: &TreePath) -> ExitResult<Option<Ino>> {
     match tree.resolve(path).await {
         Ok(found) => Ok(Some(found.ino)),

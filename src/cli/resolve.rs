@@ -4,6 +4,12 @@
 //! tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app` means `/app/note` in that mount's
 //! cluster. Throughout this file, `typed` is a local path as the user has typed it.
 //!
+//! In `txn` and `lock --publish`, a path in the tree may lack its first slash. There a relative path has two possible
+//! meanings ([`GivenPath::Either`]), and [`disambiguate`] chooses one.
+//!
+//! A mount tells its *origin*: its cluster, and the directory of the tree that it shows. A mount of an earlier release
+//! tells none. The *scope* is the directory to which a scoped certificate restricts this client, and is otherwise `/`.
+//!
 //! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, if
 //! the mount's directory is no longer at that path in the tree, or if a path could mean two files.
 
@@ -24,8 +30,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The advice for a local path that cannot be used.
-const OTHER_WAY: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
-/// This advises no path, because `DIR` in `DIR/.snapshots` may have been renamed since the snapshot was taken.
+const USE_TREE_PATH: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
+/// The advice for a local path below `DIR/.snapshots`. It suggests no path in the tree, because `DIR` may have been
+/// renamed since the snapshot was taken.
 const IN_SNAPSHOT: &str =
     "it is in a snapshot; read or copy it with cat(1), ls(1) or cp(1), or see `keelfs snapshot --help`";
 
@@ -40,6 +47,7 @@ pub async fn all(
     args: &RemoteArgs,
     given: impl IntoIterator<Item = &GivenPath>,
 ) -> ExitResult<(Remote, Vec<TreePath>)> {
+    // Find the mount of each path first, because a mount may decide which cluster is meant.
     let mut with_mounts = Vec::new();
     for path in given {
         with_mounts.push((path, mounted(path, args.timeout)?));
@@ -53,8 +61,8 @@ pub async fn all(
     };
 
     let mut paths = Vec::new();
-    for with_mount in with_mounts {
-        paths.push(match with_mount {
+    for path_and_mount in with_mounts {
+        paths.push(match path_and_mount {
             (GivenPath::Tree(path), _) | (GivenPath::Either(path, _), None) => path.clone(),
             (GivenPath::Either(path, typed), Some(found)) => {
                 Box::pin(disambiguate(&remote, path, typed, &found)).await?
@@ -66,20 +74,23 @@ pub async fn all(
     Ok((remote, paths))
 }
 
-/// Where a relative path leads in a mount. `None`: the path can only be a path in the tree.
+/// The place in a mount to which a path leads as a local path. `None`: the path can only be a path in the tree.
 fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
     let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
     let is_local = matches!(path, GivenPath::Local(_));
-    // A path whose first slash is optional is surely meant as a local path if it begins with `./` inside a mount.
+    // A path with two possible meanings is surely a local one if it begins with `./` and the user works in a mount.
     let must_be_local = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
     match MountedPath::find(typed, limit) {
         Ok(None) if is_local => Err(not_mounted(typed)),
         Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
         Ok(found) => Ok(found),
         Err(why) => match why.kind() {
-            ErrorKind::TimedOut | ErrorKind::NotConnected => {
-                Err(error(Exit::Unavailable, typed, &format!("{}; see `keelfs status`, or {OTHER_WAY}", plain(&why))))
-            }
+            ErrorKind::TimedOut | ErrorKind::NotConnected => Err(error(
+                Exit::Unavailable,
+                typed,
+                &format!("{}; see `keelfs status`, or {USE_TREE_PATH}", plain(&why)),
+            )),
+            // The path is unusable as a local path, so its other meaning remains.
             _ if !must_be_local() => Ok(None),
             ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
             _ => Err(error(Exit::Failed, typed, &plain(&why))),
@@ -110,7 +121,7 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
             let why = if is_in_snapshot {
                 IN_SNAPSHOT.into()
             } else {
-                format!("it or its directory was moved, removed or replaced; {OTHER_WAY}")
+                format!("it or its directory was moved, removed or replaced; {USE_TREE_PATH}")
             };
             return Err(error(Exit::NotFound, typed, &why));
         }
@@ -124,16 +135,19 @@ fn in_scope(whole: &TreePath, scope: &TreePath) -> Option<TreePath> {
     Some(TreePath::root().join(below.as_os_str().as_bytes()))
 }
 
-/// The top of a scope always has the inode number of the root, so that number matches any other.
+/// Whether two inode numbers, one seen by this client and one by a mount, may be of the same directory. Each of the two
+/// may see only a part of the tree, and sees the top of that part as [`Ino::ROOT`]. So that number matches any other.
 fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
     in_tree == in_mount || in_tree == Ino::ROOT || in_mount == Ino::ROOT
 }
 
-/// For subcommands that follow a link at the end of a path: fails if that link leaves its mount. Such a link leads to
-/// one file on this machine, and to another file in the tree.
+/// For subcommands that follow a symbolic link at the end of a path: fails if the user has named the link by a local
+/// path, and the link leaves its mount. Such a link leads to one file on this machine, and to another file in the tree.
+/// `path` is what `given` was resolved to.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
     let typed = match given {
         GivenPath::Local(typed) => typed,
+        // `path` differs from `from_root` only if the argument was taken as a local path.
         GivenPath::Either(from_root, typed) if from_root != path => typed,
         _ => return Ok(()),
     };
@@ -148,8 +162,9 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     Ok(())
 }
 
-/// The path that a subcommand examines which lists locks, quotas or expiries. A symbolic link has no locks, quotas or
-/// entries, and the answer "none" would mislead. So the subcommand examines the link's target.
+/// For subcommands that list the locks, quotas or expiries at and below a path: returns the path to examine. A symbolic
+/// link has no locks, quotas or entries, and the answer "none" would mislead. So for a link, this is the link's target,
+/// if the tree has that file.
 pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult<TreePath> {
     Box::pin(check_link(remote, given, path)).await?;
     let tree = remote.tree().await?;
@@ -176,10 +191,12 @@ pub async fn through_mount<'a>(remote: &Remote, given: &'a GivenPath, path: &Tre
     }
 }
 
-/// Fails if the source is a local path, and the target is a directory of this machine but not of the tree.
+/// For a move or a restore: fails if the user has named the source by a local path, and the target by an absolute path
+/// that is a directory of this machine, but not of the tree.
 ///
 /// In `keelfs mv a.log /tmp`, the user may mean the local `/tmp`. The tree would get a file `/tmp`, and the next such
-/// command would replace that file. `way_out` is the advice for taking the file out of the cluster.
+/// command would replace that file. `from` is what `given_from` was resolved to. `way_out` is the advice for taking the
+/// file out of the cluster.
 pub async fn check_target(
     remote: &Remote,
     given_from: &GivenPath,
@@ -201,7 +218,8 @@ pub async fn check_target(
         return Ok(());
     }
 
-    // Two absolute paths would pass this check, and lose files in the same way. So the advice keeps the directory.
+    // The advice must not be to give the source as an absolute path too: that would pass this check, and lose files in
+    // the same way. So the advice is to create the directory, and to name a target inside it.
     let inside = from.split().map_or(to.clone(), |(_, name)| to.join(name));
     let why = format!(
         "it is a directory of this machine, but not of the tree; to leave the cluster, {way_out}; to stay in the \
@@ -212,11 +230,13 @@ pub async fn check_target(
     Err(error(Exit::NotFound, to.as_ref(), &why))
 }
 
-/// Decides what a [`GivenPath::Either`] means that leads into a mount.
+/// Chooses between the two meanings of a [`GivenPath::Either`] that leads into a mount, to `found`.
 ///
 /// In `keelfs txn`, `note` normally means `/note`, which is `from_root`. But in `/srv/shared/app`, the user may mean
-/// `/app/note`. Unless one reading is clearly the right one, this fails if the local file exists or the path begins
-/// with `./`, and otherwise warns and uses `from_root`.
+/// `/app/note`, which is `as_local` below.
+///
+/// If one meaning is clearly right, it is returned. Otherwise this fails if the local file exists or the path begins
+/// with `./`, because the user may well mean the local file. In the remaining cases it warns, and uses `from_root`.
 async fn disambiguate(
     remote: &Remote,
     from_root: &TreePath,
@@ -229,6 +249,7 @@ async fn disambiguate(
         as_local => as_local,
     };
 
+    // For `mnt/note`, the top directory is `/mnt`. The component at index 0 is the root.
     let first_name = from_root.as_ref().iter().nth(1).unwrap_or_default();
     let top_directory = TreePath::root().join(first_name.as_bytes());
     let tree = &remote.tree().await?;
@@ -236,7 +257,8 @@ async fn disambiguate(
     let local_ino = typed.symlink_metadata().ok().map(|local| Ino(local.ino()));
     let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
     match MountedPath::if_known(".".as_ref()) {
-        // A mount of an earlier release tells neither its cluster nor its scope, so its root may not be this root.
+        // The user works in a mount without an origin, whose root need not be the root of this client's tree. The two
+        // meanings are different files, so the next arm must not apply: the path stays ambiguous.
         Some(working) if working.mount.origin.is_none() && are_different_files => {}
         // The user works in the root of the tree, where `from_root` begins too.
         Some(working) if is_root(remote, &working).await => return Ok(from_root.clone()),
@@ -246,7 +268,7 @@ async fn disambiguate(
         _ => {}
     }
 
-    let advice = as_local.map_or(OTHER_WAY.into(), |path| format!("use {}", shell_word(path.to_string().as_ref())));
+    let advice = as_local.map_or(USE_TREE_PATH.into(), |path| format!("use {}", shell_word(path.to_string().as_ref())));
     if found.exists || typed.starts_with(".") {
         let why = format!("it may mean {from_root}, or the file in the working directory; for the latter, {advice}");
         return Err(error(Exit::Usage, typed, &why));
@@ -259,6 +281,7 @@ async fn disambiguate(
 async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
     match here.mount.origin {
         Some(_) => in_tree(remote, ".".as_ref(), here).await.is_ok_and(|path| path.is_root()),
+        // The mount does not tell what it shows, so assume that its root is the root of the tree.
         None => here.directory_ino == Ino::ROOT.0,
     }
 }
@@ -268,13 +291,13 @@ fn not_mounted(typed: &Path) -> ExitError {
     let advice = match local_target(typed).filter(is_mounted) {
         Some(target) if paths::is_directory(&target) => "it is a symbolic link into one, so add a slash at its end",
         Some(_) => "it is a symbolic link into one, so name its target if you mean that file",
-        None => OTHER_WAY,
+        None => USE_TREE_PATH,
     };
     error(Exit::Usage, typed, &format!("it is in no mount of keelfs; {advice}"))
 }
 
 fn unknown_origin(typed: &Path) -> ExitError {
-    error(Exit::Usage, typed, &format!("its mount is of an earlier release; run `keelfs remount`, or {OTHER_WAY}"))
+    error(Exit::Usage, typed, &format!("its mount is of an earlier release; run `keelfs remount`, or {USE_TREE_PATH}"))
 }
 
 fn error(exit: Exit, typed: &Path, why: &str) -> ExitError {
