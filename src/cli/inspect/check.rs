@@ -3,9 +3,9 @@
 //! While the cluster is in use, its replicas are never all at the same index. So each replica reports the hash that its
 //! state had at one index: the highest that any of them had applied when the check began.
 //!
-//! With `--data`, all nodes read and verify everything they store, at the same time. With `--repair`, they also repair
-//! damaged data with copies from the other nodes. Different damage on several nodes can be repaired, as long as one
-//! node has an intact copy.
+//! With `--data`, all nodes also make a *scrub* at the same time: each reads and verifies everything that it stores.
+//! With `--repair`, they also repair damaged data with copies from the other nodes. Different damage on several nodes
+//! can be repaired, as long as one node has an intact copy.
 
 use crate::cli::args::CheckArgs;
 use crate::cli::find;
@@ -36,7 +36,7 @@ struct NodeResult {
     address: SocketAddr,
     /// The address as the members know it.
     host: String,
-    /// Hexadecimal, at the compared index.
+    /// The hash of the node's state at the compared index, in hexadecimal.
     state_hash: Option<String>,
     /// Why the node could not be compared or checked.
     error: Option<String>,
@@ -44,7 +44,8 @@ struct NodeResult {
     broken: Option<String>,
     /// The result of the scrub, if one was requested, or if the node knows of damage that is not repaired.
     scrub: Option<ScrubStatus>,
-    /// The file that the node would lack at its next start. A scrub misses that while the file is open.
+    /// Names a file of the node's data directory that the node would lack at its next start, for example because
+    /// somebody has deleted it. A scrub does not notice that while the node still has the file open.
     data_missing: Option<String>,
     #[serde(skip)]
     is_down: bool,
@@ -64,6 +65,7 @@ struct CheckReport {
 /// `keelfs check`
 pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
+    // A certificate that is scoped to a directory sees that directory as its root.
     if remote.whole_path(&TreePath::root()) != "/" {
         return Err(ExitError::failed(
             "cannot compare the replicas: this certificate is scoped to a directory; use another one",
@@ -79,7 +81,7 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     if args.data || args.repair {
         scrub_all(&remote, &mut comparison.nodes, args.repair).await;
         if args.repair && comparison.nodes.iter().any(|node| node.data_missing.is_some()) {
-            forget_rebuilt_files(&remote, &roster, &mut comparison.nodes).await;
+            refresh_missing_files(&remote, &roster, &mut comparison.nodes).await;
         }
         comparison.agree = all_agree(&comparison.nodes);
     }
@@ -127,38 +129,39 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
 /// Have all responding nodes read and verify what they store, and wait until they have finished, without a time limit.
 async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
     let mut progress = Progress::new();
-    let mut passes = Vec::new();
+    let mut unfinished = Vec::new();
     for node in nodes.iter_mut().filter(|node| node.error.is_none()) {
         match request_scrub(remote, node.address, repair).await {
-            Ok(pass) => passes.push((node, pass)),
+            Ok(request) => unfinished.push((node, request)),
             Err(why) => node.error = Some(format!("its data was not read: {why}")),
         }
     }
 
-    while !passes.is_empty() {
-        let mut waiting = Vec::new();
+    // Poll the nodes in rounds, until each scrub has finished or failed.
+    while !unfinished.is_empty() {
+        let mut still_reading = Vec::new();
         let mut bytes = 0;
-        for (node, pass) in passes {
+        for (node, request) in unfinished {
             let status = remote.status_of(node.address, Instant::now() + STATUS_TIMEOUT).await;
-            match pass.progress(status.map(|status| (status.run, status.replica.scrub))) {
-                Ok(scrub) if pass.is_done(&scrub) => node.scrub = Some(scrub),
+            match request.progress(status.map(|status| (status.run, status.replica.scrub))) {
+                Ok(scrub) if request.is_done(&scrub) => node.scrub = Some(scrub),
                 Ok(scrub) => {
                     bytes += scrub.bytes;
-                    waiting.push((node, pass));
+                    still_reading.push((node, request));
                 }
                 Err(why) => node.error = Some(why),
             }
         }
-        passes = waiting;
-        progress.show(&format!("nodes that are reading: {}; {} so far …", passes.len(), size(bytes)));
-        if !passes.is_empty() {
+        unfinished = still_reading;
+        progress.show(&format!("nodes that are reading: {}; {} so far …", unfinished.len(), size(bytes)));
+        if !unfinished.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Asks the nodes again which files they lack, because a repair builds a missing Raft snapshot again.
-async fn forget_rebuilt_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
+/// Asks the nodes again which files they lack. If the missing file was the Raft snapshot, a repair has rebuilt it.
+async fn refresh_missing_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
     let reports = remote.reports(roster).await;
     for node in nodes {
         let answered = reports.iter().find(|report| report.id == node.id && report.responds() && !report.lacks_metrics);
@@ -168,21 +171,25 @@ async fn forget_rebuilt_files(remote: &Remote, roster: &Roster, nodes: &mut [Nod
     }
 }
 
-/// A requested scrub of a node. `number` counts the requests, and is valid only within one `run` of the node's process.
-struct Pass {
+/// Identifies a scrub that this process has requested from a node.
+struct ScrubRequest {
+    /// The random number of the node's current start. If the node restarts, the scrub is lost.
     run: u64,
+    /// The number that the node has given the request. A node begins to count again in each run.
     number: u64,
 }
 
-async fn request_scrub(remote: &Remote, address: SocketAddr, repair: bool) -> Result<Pass, String> {
-    // The run must be read first: if the node restarts before the second request, the next status shows a different
-    // run.
+async fn request_scrub(remote: &Remote, address: SocketAddr, repair: bool) -> Result<ScrubRequest, String> {
+    // Read the run before requesting the scrub. In the other order, a restart between the two would go unnoticed, and
+    // this process would wait for a scrub that the new run was never asked for.
     let run = remote.status_of(address, Instant::now() + STATUS_TIMEOUT).await?.run;
-    Ok(Pass { run, number: remote.scrub(address, repair).await? })
+    let number = remote.scrub(address, repair).await?;
+    Ok(ScrubRequest { run, number })
 }
 
-impl Pass {
-    /// The progress of the node's scrub, from its latest status (run and scrub). Fails if this scrub will never finish.
+impl ScrubRequest {
+    /// The progress of this scrub. `latest` is the run and the state of the scrub as the node has just reported them,
+    /// or why it has not responded. Fails if the node has restarted, or no longer responds.
     fn progress(&self, latest: Result<(u64, ScrubStatus), String>) -> Result<ScrubStatus, String> {
         match latest {
             Ok((run, scrub)) if run == self.run => Ok(scrub),
@@ -192,11 +199,12 @@ impl Pass {
     }
 
     fn is_done(&self, scrub: &ScrubStatus) -> bool {
+        // `demand_done` is the number of the last request that the node has completed.
         scrub.demand_done >= self.number
     }
 }
 
-/// Poll the node until it has applied the index, or until the deadline.
+/// The hash of the node's state at `index`. Polls the node until it has applied that index, or until the deadline.
 async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<String, String> {
     if report.applied == Some(index) {
         return report.state_hash.clone().ok_or_else(|| "it reported no hash".into());
@@ -207,8 +215,10 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
         let is_late = Instant::now() + POLL_INTERVAL >= deadline;
         match hash {
             Ok(Some(hash)) => return Ok(hash),
-            // The error of a request that timed out would blame the majority.
+            // At the deadline, this message also replaces the request's own error, which would wrongly say that the
+            // cluster has no majority.
             _ if is_late => return Err(format!("it has not reported index {index} in time")),
+            // The node has not applied the index yet.
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(why) => return Err(why),
         }
@@ -238,13 +248,14 @@ fn summary(comparison: &CheckReport) -> String {
     lines.join("\n")
 }
 
+/// The output for one node: its verdict, and the results of its scrub.
 fn lines_of(node: &NodeResult) -> Vec<String> {
-    let mut lines = vec![line(node)];
+    let mut lines = vec![verdict_line(node)];
     if let Some(scrub) = &node.scrub {
         let ScrubStatus { records, damaged, mended, .. } = scrub;
         let bytes = size(scrub.bytes);
         lines.push(format!("  read {records} records, {bytes}: {damaged} damaged, {mended} of them repaired"));
-        lines.extend(scrub.findings.iter().map(finding));
+        lines.extend(scrub.findings.iter().map(finding_line));
         let more = damaged.saturating_sub(scrub.findings.len() as u64);
         if more > 0 {
             lines.push(format!("  … and {more} more, in the log of the node"));
@@ -253,7 +264,7 @@ fn lines_of(node: &NodeResult) -> Vec<String> {
     lines
 }
 
-fn finding(finding: &Finding) -> String {
+fn finding_line(finding: &Finding) -> String {
     let files = match finding.files.as_slice() {
         [] => String::new(),
         files => format!(", bytes of {}", files.join(", ")),
@@ -261,7 +272,7 @@ fn finding(finding: &Finding) -> String {
     format!("  {}: {}{files}", if finding.mended { "repaired" } else { "damaged" }, finding.what)
 }
 
-fn line(node: &NodeResult) -> String {
+fn verdict_line(node: &NodeResult) -> String {
     let hash = node.state_hash.as_deref().unwrap_or("-");
     let problem = node.broken.as_ref().or(node.error.as_ref()).or(node.data_missing.as_ref());
     let verdict = if unrepaired(node) > 0 { "damaged" } else { "ok" };
@@ -274,7 +285,8 @@ fn conclusion(comparison: &CheckReport, was_repaired: bool) -> ExitResult {
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, was_repaired))) }
 }
 
-/// The advice for damaged data. It gives files up only when no node is left that could have an intact copy.
+/// The advice for damaged data. It tells the user to restore or delete files only when no node is left that could have
+/// an intact copy. Witnesses do not count, because they do not keep the contents of files.
 fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     let mut data_nodes = nodes.iter().filter(|node| !node.is_witness);
     if !was_repaired {
@@ -332,6 +344,7 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
         parts.push(format!("with missing files: node {}. Stop no node, and see `keelfs status`", list(incomplete)));
     }
     match diverging(&comparison.nodes) {
+        // No hash differs.
         Some(diverging) if diverging.is_empty() => {}
         Some(diverging) => {
             let advice = "Stop it, and replace it with `keelfs setup --rejoin`, which keeps its data for an analysis";
@@ -356,8 +369,11 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }
 
-/// The nodes whose hash differs from the most frequent one. `None`: another hash is as frequent, or may be with the
-/// nodes that have reported none. A broken state does not count, so that it cannot outvote an intact one.
+/// The nodes whose hash differs from the most frequent one. Nodes with a broken invariant are left out, so that they
+/// cannot outvote an intact node.
+///
+/// `None`: it is uncertain which hash is the most frequent. For example, two nodes report hash A, one reports B, and
+/// two are down. The two that are down could both have B, so no node is blamed.
 fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     let unbroken = || nodes.iter().filter(|node| node.broken.is_none());
     let hashes = || unbroken().filter_map(|node| Some((node.id, node.state_hash.as_deref()?)));
@@ -365,13 +381,13 @@ fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     for (_, hash) in hashes() {
         *counts.entry(hash).or_default() += 1;
     }
-    let most = counts.values().max().copied().unwrap_or(0);
-    let unknown = nodes.iter().filter(|node| node.state_hash.is_none()).count();
-    let candidates = counts.values().filter(|count| **count + unknown >= most).count();
-    if candidates > 1 {
+    let highest_count = counts.values().max().copied().unwrap_or(0);
+    let nodes_without_hash = nodes.iter().filter(|node| node.state_hash.is_none()).count();
+    let possible_winners = counts.values().filter(|count| **count + nodes_without_hash >= highest_count).count();
+    if possible_winners > 1 {
         return None;
     }
-    Some(hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
+    Some(hashes().filter(|(_, hash)| counts[hash] < highest_count).map(|(node, _)| node).collect())
 }
 
 #[cfg(test)]
@@ -477,10 +493,10 @@ mod tests {
 
     #[test]
     fn a_restart_of_the_node_fails_its_scrub() {
-        let pass = Pass { run: 7, number: 2 };
-        let latest = |run, demand_done| pass.progress(Ok((run, ScrubStatus { demand_done, ..Default::default() })));
-        assert!(latest(7, 2).is_ok_and(|scrub| pass.is_done(&scrub)));
-        assert!(latest(7, 1).is_ok_and(|scrub| !pass.is_done(&scrub)));
+        let request = ScrubRequest { run: 7, number: 2 };
+        let latest = |run, demand_done| request.progress(Ok((run, ScrubStatus { demand_done, ..Default::default() })));
+        assert!(latest(7, 2).is_ok_and(|scrub| request.is_done(&scrub)));
+        assert!(latest(7, 1).is_ok_and(|scrub| !request.is_done(&scrub)));
         // A new process counts its scrubs from 0, so its second scrub is not this one.
         for done in [0, 2] {
             assert_eq!(latest(8, done).unwrap_err(), "it was restarted while its data was read");

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 
 /// How many locks are requested at a time.
 const PAGE_LOCKS: u32 = 1000;
+/// The end of a range that covers the rest of the file, however long the file gets.
+const END_OF_FILE: u64 = u64::MAX;
 
 /// The label of each session, which names its client.
 type SessionLabels = BTreeMap<SessionId, String>;
@@ -24,22 +26,26 @@ type SessionLabels = BTreeMap<SessionId, String>;
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, &args.path).await?;
     let tree = remote.tree().await?;
+    // `paths` has the path of the optional argument, translated into a path of the tree.
     let under = match args.path.as_ref().zip(paths.first()) {
         None => Ino::ROOT,
         Some((given, path)) => {
-            let found = tree.resolve(&resolve::examined(&remote, given, path).await?).await;
+            // A symbolic link has no locks, so its target is examined.
+            let target = resolve::examined(&remote, given, path).await?;
+            let found = tree.resolve(&target).await;
             found.map_err(|failure| ExitError::call("list the locks of", path, &failure))?.ino
         }
     };
-    let (files, clients) = all(&tree, under).await.map_err(|failure| cannot_list("locks", &failure))?;
-    output.show(&files.iter().map(|file| object(file, &clients)).collect::<Vec<_>>(), || {
+    let (files, clients) = fetch(&tree, under).await.map_err(|failure| cannot_list("locks", &failure))?;
+    output.show(&files.iter().map(|file| json_of(file, &clients)).collect::<Vec<_>>(), || {
         if files.is_empty() { "no locks".into() } else { table(&files, &clients) }
     })
 }
 
 /// The locked files at or below `under`, and the labels of all sessions.
-async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabels), Failure> {
+async fn fetch(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabels), Failure> {
     let mut all = Vec::new();
+    // The files come in pages, ordered by inode number. No inode has the number 0, so the first page begins after it.
     let mut after = Ino(0);
     loop {
         let LockedFiles { files, next } = tree.ask(ask::locks(under, after, PAGE_LOCKS)).await?;
@@ -52,14 +58,15 @@ async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabel
 }
 
 /// A file and its locks as JSON. Paths that are not UTF-8 are listed in hexadecimal, because JSON has only text.
-fn object(file: &LockedFile, clients: &SessionLabels) -> Value {
+fn json_of(file: &LockedFile, clients: &SessionLabels) -> Value {
     let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
         file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());
-    let locks = file.locks.iter().map(|LockEntry { lock, standing }| {
+    let locks = file.locks.iter().map(|LockEntry { lock, standing: status }| {
+        let last_byte = if lock.range.end == END_OF_FILE { None } else { Some(lock.range.end) };
+        let fencing_token = if let LockStatus::Held { generation } = status { Some(generation) } else { None };
         json!({
-            "state": state(*standing), "mode": mode(lock.mode), "kind": kind(lock.owner),
-            "start": lock.range.start, "end": Some(lock.range.end).filter(|end| *end != u64::MAX),
-            "generation": if let LockStatus::Held { generation } = standing { Some(generation) } else { None },
+            "state": state(*status), "mode": mode(lock.mode), "kind": kind(lock.owner),
+            "start": lock.range.start, "end": last_byte, "generation": fencing_token,
             "process": lock.pid, "session": lock.session.0, "client": clients.get(&lock.session),
         })
     });
@@ -76,11 +83,11 @@ fn table(files: &[LockedFile], clients: &SessionLabels) -> String {
     columns(["FILE", "STATE", "MODE", "KIND", "BYTES", "PROCESS", "CLIENT"], rows.collect())
 }
 
-fn row(file: &LockedFile, LockEntry { lock, standing }: &LockEntry, clients: &SessionLabels) -> [String; 7] {
+fn row(file: &LockedFile, LockEntry { lock, standing: status }: &LockEntry, clients: &SessionLabels) -> [String; 7] {
     let client = clients.get(&lock.session).map(|label| for_stdout(label.as_bytes()));
     [
         name(file),
-        state(*standing).into(),
+        state(*status).into(),
         mode(lock.mode).into(),
         kind(lock.owner).into(),
         range(lock.range),
@@ -89,12 +96,13 @@ fn row(file: &LockedFile, LockEntry { lock, standing }: &LockEntry, clients: &Se
     ]
 }
 
-/// One of the file's paths, and how many other names it has.
+/// The column `FILE`: one of the file's paths, and the number of its names if it has several.
 fn name(file: &LockedFile) -> String {
     match (file.paths.first(), file.names) {
         (Some(path), ..=1) => for_stdout(path),
         (Some(path), names) => format!("{} (1 of {names} names)", for_stdout(path)),
         (None, 0) => format!("<deleted, inode {}>", file.ino.0),
+        // The file has names, but the node has sent no path, as it does for very long ones.
         (None, _) => format!("<inode {}>", file.ino.0),
     }
 }
@@ -102,19 +110,21 @@ fn name(file: &LockedFile) -> String {
 /// The column `BYTES`: the first and the last locked byte, or `-` for the whole file.
 fn range(LockRange { start, end }: LockRange) -> String {
     match (start, end) {
-        (0, u64::MAX) => "-".into(),
-        (start, u64::MAX) => format!("{start}-"),
+        (0, END_OF_FILE) => "-".into(),
+        (start, END_OF_FILE) => format!("{start}-"),
         (start, end) => format!("{start}-{end}"),
     }
 }
 
-fn state(standing: LockStatus) -> &'static str {
-    match standing {
+/// A listing has only held locks and waiting requests, so `Gone` does not occur.
+fn state(status: LockStatus) -> &'static str {
+    match status {
         LockStatus::Held { .. } => "held",
         LockStatus::Waiting | LockStatus::Gone => "waiting",
     }
 }
 
+/// `Unlock` is only a mode of requests, and does not occur in a listing.
 fn mode(mode: LockMode) -> &'static str {
     match mode {
         LockMode::Shared => "shared",

@@ -1,4 +1,5 @@
-//! `keelfs metrics`: the metrics of a node, without its HTTP server.
+//! `keelfs metrics`: prints the metrics of a node. It asks over the ordinary connection, so the node needs no HTTP
+//! server.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -9,7 +10,9 @@ use crate::proxy::Failure;
 
 /// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {
-    let metrics = find::cluster(&args)?.metrics().await?.map_err(|failure| match failure {
+    let remote = find::cluster(&args)?;
+    let response = remote.metrics().await?;
+    let metrics = response.map_err(|failure| match failure {
         Failure::Refused(Refusal::Unsupported) => {
             ExitError::failed("cannot read the metrics of this node: it runs an earlier release, which has none")
         }

@@ -1,4 +1,8 @@
 //! `keelfs sessions`: the connected mounts and other clients, and what they hold.
+//!
+//! Each row joins three sources by the id of the session. A [`SessionEntry`] counts the files that the session holds. A
+//! [`DelegationEntry`] names what a mount with write-behind has borrowed. A [`ClientReport`] has the client's release,
+//! options and rate of changes.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -22,7 +26,7 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = clients::clients(&activity);
 
-    let objects: Vec<_> = sessions.iter().map(|entry| object(entry, &delegations, &reports)).collect();
+    let objects: Vec<_> = sessions.iter().map(|entry| json_of(entry, &delegations, &reports)).collect();
     output.show(&objects, || {
         if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &delegations, &reports) }
     })
@@ -33,10 +37,10 @@ pub fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or("-".into())
 }
 
-/// The cells for the changes and the bytes per second.
+/// The cells for the changes and the bytes per second. A low rate of changes gets a decimal place.
 pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
-    let digits = if changes > 0.0 && changes < 10.0 { 1 } else { 0 };
-    [format!("{changes:.digits$}"), size(bytes as u64)]
+    let decimals = if changes > 0.0 && changes < 10.0 { 1 } else { 0 };
+    [format!("{changes:.decimals$}"), size(bytes as u64)]
 }
 
 /// The error for a failed query of `what`. Nodes of earlier releases do not know these queries.
@@ -49,7 +53,7 @@ pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     }
 }
 
-fn object(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> Value {
+fn json_of(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> Value {
     let (machine, _purpose) = clients::parts_of(&entry.label);
     let report = reports.iter().find(|client| client.session == entry.session.0);
     let rates = report.map(|report| report.rates).unwrap_or_default();
@@ -86,7 +90,8 @@ fn table(sessions: &[SessionEntry], delegations: &[DelegationEntry], reports: &[
 }
 
 fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> [String; 12] {
-    let borrowed = delegations.iter().find(|delegation| delegation.session == entry.session);
+    let delegation = delegations.iter().find(|delegation| delegation.session == entry.session);
+    let awaited_path = delegation.and_then(|delegation| delegation.awaited.as_deref());
     let report = reports.iter().find(|client| client.session == entry.session.0);
     let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
     [
@@ -95,17 +100,22 @@ fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientR
         count_cell(entry.locked),
         count_cell(entry.ephemeral),
         count_cell(entry.nameless),
-        borrowed.map_or("-".into(), |delegation| match delegation.inodes {
-            ..=1 => for_stdout(&delegation.path),
-            all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
-        }),
-        borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
+        delegation.map_or("-".into(), borrowed_cell),
+        awaited_path.map_or("-".into(), for_stdout),
         changes,
         bytes,
         or_dash(report.and_then(|report| report.release.clone())),
         or_dash(report.and_then(|report| report.options.clone())),
         for_stdout(entry.label.as_bytes()),
     ]
+}
+
+/// The cell for a delegation: the path of its oldest inode, and the number of its other inodes.
+fn borrowed_cell(delegation: &DelegationEntry) -> String {
+    match delegation.inodes {
+        ..=1 => for_stdout(&delegation.path),
+        all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
+    }
 }
 
 /// The cell for a number of files. Nodes count them only up to a limit.

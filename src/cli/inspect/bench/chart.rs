@@ -3,6 +3,7 @@
 use super::report::{OperationRates, Report, number};
 use std::fmt::Write;
 
+// Lengths are in pixels. The names of the operations are left of the bars, and the legend is in the head above them.
 const WIDTH: f64 = 900.0;
 const BARS_LEFT: f64 = 240.0;
 const BARS_WIDTH: f64 = 500.0;
@@ -13,6 +14,7 @@ const COLORS: [&str; 2] = ["#2563eb", "#d97706"];
 const FOOT_HEIGHT: f64 = 30.0;
 /// The labels of the scale, which is logarithmic, because some operations are a thousand times as fast as others.
 const SCALE: [&str; 8] = ["1", "10", "100", "1,000", "10,000", "100,000", "1 M", "10 M"];
+/// How many factors of ten the scale spans.
 const DECADES: f64 = (SCALE.len() - 1) as f64;
 
 pub fn svg(report: &Report) -> String {
@@ -54,7 +56,7 @@ fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
     text(svg, BARS_LEFT - 8.0, top + 13.0, "end", operation.name);
     for (bar, &rate) in operation.per_second.iter().enumerate() {
         let y = top + BAR_HEIGHT * bar as f64;
-        // Even a rate below 1 gets a visible bar.
+        // The logarithm of a rate of 1 or less is not positive. The lower limit gives such a rate a visible bar.
         let length = BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES;
         let height = BAR_HEIGHT - 2.0;
         let color = COLORS[bar % 2];
@@ -67,11 +69,13 @@ fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
     }
 }
 
+/// Draws text. `anchor` says which point of the text is at `x`: its `start`, `middle` or `end`.
 fn text(svg: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
     let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>", escaped(words));
 }
 
-/// Names of directories may contain markup. XML has no way to write most control characters.
+/// Escapes text for XML, because names of directories may contain markup. Control characters are replaced, because XML
+/// has no way to write most of them.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 /// The mean time of a change, with the files of all nodes in this directory.
 pub fn measure(directory: &Path, nodes: usize, time: &TimeLimit) -> io::Result<Duration> {
-    // If one thread fails, its connections close, and all others end.
+    // The nodes loop until a connection closes. When the client has finished, its connection closes, which ends the
+    // leader, and that ends the followers. If a thread fails, all others end in the same way.
     std::thread::scope(|threads| {
         let mut followers = Vec::new();
         for _ in 1..nodes {
@@ -76,7 +77,7 @@ fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Res
     let mut change = [0; FILE_BYTES];
     // For each follower, the number of changes that it has not confirmed yet.
     let mut unconfirmed = vec![0_usize; followers.len()];
-    // With the leader, so many followers are a majority.
+    // The leader and so many followers are a majority: with four followers, two of them.
     let followers_needed = followers.len().div_ceil(2);
     loop {
         client.read_exact(&mut change)?;
@@ -85,6 +86,7 @@ fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Res
             *count += 1;
         }
         store(log, &change)?;
+        // A follower has stored this change when it has no unconfirmed changes left. Slower followers confirm later.
         while unconfirmed.iter().filter(|count| **count == 0).count() < followers_needed {
             receive_confirmations(&followers, &mut unconfirmed)?;
         }

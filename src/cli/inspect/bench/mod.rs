@@ -2,7 +2,8 @@
 //!
 //! The [`operations`] use ordinary system calls, so the directory may be on any file system. With `--compare`, each
 //! operation runs on one directory after the other, so that both meet the same load of the machine. For context, the
-//! subcommand also measures a disk sync, a round trip to each node, and the [`floor`] of a durable change.
+//! subcommand also measures a disk sync, a round trip to each node, and the [`floor`]: the least time that a durable
+//! change can take, in a bare model of replication with all nodes on this machine.
 
 mod chart;
 mod floor;
@@ -58,6 +59,7 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
             measuring.await
         }
     };
+    // The outer error is a panic of the thread, and the inner one is a failed operation.
     let (operations, floor) = measured.context(|| "cannot measure".into())??;
     if is_stopped.load(Ordering::Relaxed) {
         return Err(ExitError::failed("interrupted; the files of the benchmark are removed"));
@@ -72,21 +74,21 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     output.show(&report, || report::text(&report, &directories))
 }
 
-/// Runs each operation in each directory, for `duration` each.
+/// Runs each operation in each directory, for `duration` each. If `is_stopped` is set, the results are incomplete.
 fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<OperationRates>> {
-    let works: Vec<WorkDirectory> =
+    let work_directories: Vec<WorkDirectory> =
         directories.iter().map(|directory| WorkDirectory::new(directory)).collect::<ExitResult<_>>()?;
     let mut progress = Progress::new();
     let mut results = Vec::new();
     for (number, operation) in OPERATIONS.iter().enumerate() {
         progress.show(&format!("{} of {}: {}", number + 1, OPERATIONS.len(), operation.name));
         let mut per_second = Vec::new();
-        for (work, directory) in works.iter().zip(directories) {
+        for (work, directory) in work_directories.iter().zip(directories) {
             let started = Instant::now();
             let time = TimeLimit { end: Instant::now() + duration, is_stopped };
-            let amount = (operation.run)(work, &time);
-            let amount = amount.context(|| format!("cannot {} in {}", operation.name, directory.display()))?;
-            per_second.push(amount as f64 / started.elapsed().as_secs_f64());
+            let result = (operation.run)(work, &time);
+            let units_done = result.context(|| format!("cannot {} in {}", operation.name, directory.display()))?;
+            per_second.push(units_done as f64 / started.elapsed().as_secs_f64());
             if is_stopped.load(Ordering::Relaxed) {
                 return Ok(results);
             }
@@ -96,12 +98,14 @@ fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool)
     Ok(results)
 }
 
+/// Measures the floor on the local disk, in the directory [`DISK`]. `None`: that has failed.
 fn measure_floor(nodes: usize, duration: Duration, is_stopped: &AtomicBool) -> Option<Floor> {
     let time = TimeLimit { end: Instant::now() + duration, is_stopped };
     let per_change = floor::measure(Path::new(DISK), nodes, &time).ok()?;
     Some(Floor { nodes, ms: per_change.as_secs_f64() * 1000.0 })
 }
 
+/// The time of the fastest synced write to the local disk, in milliseconds. `None`: no write has succeeded.
 fn disk_sync_ms() -> Option<f64> {
     let work = WorkDirectory::new(Path::new(DISK)).ok()?;
     let mut times = Vec::new();

@@ -1,4 +1,7 @@
-//! What is measured: the operations that most programs wait for.
+//! What `keelfs bench` measures: the operations that most programs wait for.
+//!
+//! Most operations repeat one step until their time is over, and return how much they have done. The caller divides
+//! that by the time taken. All operations run in one [`WorkDirectory`], in the order of [`OPERATIONS`].
 
 use crate::machine::error::{Context, ExitResult};
 use rustix::fs::{FlockOperation, flock};
@@ -9,12 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// All directories get the same number of files, because a small directory is faster.
+/// How many small files are created. The number is fixed, and does not depend on how many a file system can create in
+/// time: a smaller directory would make the later operations faster, and so distort a comparison.
 const FILES: usize = 500;
 pub const FILE_BYTES: usize = 4096;
+/// The largest size of the large file.
 const LARGE_MIB: usize = 256;
 
-/// The operation that is compared with the [floor](super::floor).
+/// The name of the operation whose time the report compares with the [least possible time](super::floor).
 pub const DURABLE_CHANGE: &str = "write and sync 4 KiB";
 
 /// One measured operation. `run` repeats it, and returns how many units it has done.
@@ -64,6 +69,7 @@ pub const OPERATIONS: [Operation; 16] = [
 /// How long an operation may run.
 pub struct TimeLimit<'t> {
     pub end: Instant,
+    /// Set when a signal interrupts the benchmark.
     pub is_stopped: &'t AtomicBool,
 }
 
@@ -95,12 +101,13 @@ impl WorkDirectory {
         Ok(WorkDirectory { path })
     }
 
+    /// The path of one of the small files. After the last file, the numbers begin again with the first.
     fn file(&self, number: usize) -> PathBuf {
         self.path.join(format!("f{}", number % FILES))
     }
 
-    /// Calls `step` for each of the files. This ignores the end of `time`, because later operations expect that all
-    /// files were handled.
+    /// Calls `step` for each of the small files, and returns their number. This goes on when the time is over, because
+    /// later operations expect that all files were handled. Only a signal stops it, and then the result is not used.
     fn each_file(&self, time: &TimeLimit, step: impl Fn(PathBuf) -> io::Result<()>) -> io::Result<usize> {
         for number in 0..FILES {
             if time.is_stopped.load(Ordering::Relaxed) {
@@ -111,6 +118,7 @@ impl WorkDirectory {
         Ok(FILES)
     }
 
+    /// Overwrites the first 4 KiB of a file, and syncs them.
     pub fn write_synced(&self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.path.join("synced"))?;
         file.write_all_at(&[1; FILE_BYTES], 0)?;
@@ -156,6 +164,7 @@ fn lock(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     })
 }
 
+/// Renames one file back and forth.
 fn rename(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let names = [work.file(0), work.path.join("renamed")];
     let steps = time.repeat(|step| fs::rename(&names[step % 2], &names[(step + 1) % 2]))?;
@@ -166,6 +175,7 @@ fn rename(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(steps)
 }
 
+/// Writes at least one MiB, and then more until the file has [`LARGE_MIB`] or the time is over.
 fn write_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut file = File::create_new(work.path.join("large"))?;
     let mebibyte = vec![7; 1 << 20];
@@ -178,6 +188,7 @@ fn write_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(written)
 }
 
+/// Reads one MiB in each step. At the end of the file, it opens the file again to start over.
 fn read_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut buffer = vec![0; 1 << 20];
     let mut file = File::open(work.path.join("large"))?;
@@ -202,6 +213,7 @@ fn unpack(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
         file.set_modified(std::time::UNIX_EPOCH)?;
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
     })?;
+    // With write-behind, the changes may still be queued. The sync makes sending them a part of the measured time.
     File::open(&work.path)?.sync_all()?;
     Ok(files)
 }

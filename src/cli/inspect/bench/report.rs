@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// A directory on the disk of this machine (hier(7)). The directory for temporary files is often in memory.
+/// Where the local disk is measured. `/tmp` would not do, because it is often in memory; `/var/tmp` is not (hier(7)).
 pub const DISK: &str = "/var/tmp";
 
 #[derive(Debug, Serialize)]
@@ -24,22 +24,22 @@ pub struct OperationRates {
     pub name: &'static str,
     /// What is counted.
     pub unit: &'static str,
-    /// The rate in each directory.
+    /// The rate in each directory, in the order of [`Report::directories`].
     pub per_second: Vec<f64>,
 }
 
 /// The times of this machine's disk and network, which no replicated file system here can beat.
 #[derive(Debug, Serialize)]
 pub struct Hardware {
-    /// A synced write of 4 KiB. `None`: not possible in `/var/tmp`.
+    /// The time of a synced write of 4 KiB. `None`: it could not be measured in [`DISK`].
     pub disk_sync_ms: Option<f64>,
-    /// A request to each node of the cluster, if one was found.
+    /// The time of a request to each node. Empty if no cluster was found.
     pub round_trip_ms: BTreeMap<NodeId, f64>,
-    /// `None`: not possible in `/var/tmp`.
+    /// `None`: the floor could not be measured in [`DISK`].
     pub floor: Option<Floor>,
 }
 
-/// The least that a durable change costs with so many nodes on this machine.
+/// The *floor*: the least time that a durable change can take if it is replicated to so many nodes on this machine.
 #[derive(Debug, Serialize)]
 pub struct Floor {
     pub nodes: usize,
@@ -67,14 +67,16 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     if !report.machine.round_trip_ms.is_empty() {
         lines.push("A change waits for at least one sync and two requests in sequence.".into());
     }
+
+    // Compare the time of a durable change in the first directory with the floor.
     let change = report.operations.iter().find(|operation| operation.name == DURABLE_CHANGE);
     if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
-        let taken = 1000.0 / change.per_second[0];
+        let change_ms = 1000.0 / change.per_second[0];
         let unit = if *nodes == 1 { "node" } else { "nodes" };
         lines.push(format!("The floor of a durable change, with {nodes} {unit} on this machine, is {ms:.2} ms."));
         // A directory that is faster than the floor is not replicated, so a factor would mean nothing.
-        let factor = if taken >= *ms { format!(": {:.1} times the floor", taken / ms) } else { String::new() };
-        lines.push(format!("In {}, it takes {taken:.2} ms{factor}.", heads[0]));
+        let factor = if change_ms >= *ms { format!(": {:.1} times the floor", change_ms / ms) } else { String::new() };
+        lines.push(format!("In {}, it takes {change_ms:.2} ms{factor}.", heads[0]));
     }
     lines.join("\n")
 }

@@ -1,4 +1,4 @@
-//! What is checked, and the result of a check.
+//! What `keelfs doctor` checks, and the result of a check: good, bad (with what to change), or skipped.
 
 use serde::Serialize;
 
@@ -27,11 +27,11 @@ pub enum Check {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub check: Check,
-    /// What the check has found, for the user.
+    /// What the check has found, or why it was skipped. This is text for the user.
     pub found: String,
-    /// What to change. `None`: nothing.
+    /// What the user should change. `None`: the finding is good, or the check was skipped.
     pub change: Option<String>,
-    /// It was not possible to check this.
+    /// Whether the check could not be made, for example for lack of permission.
     pub skipped: bool,
 }
 

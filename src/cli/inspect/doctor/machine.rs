@@ -18,9 +18,11 @@ use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A node keeps 128 MiB in reserve and writes snapshots. With less than this it refuses changes soon.
+/// The least acceptable free space. A node keeps 128 MiB in reserve and writes Raft snapshots, so with less free space
+/// than this it soon refuses changes.
 const SPACE_MIN_BYTES: u64 = 1 << 30;
-/// Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms, hard disks about 10 ms.
+/// The slowest acceptable disk sync. Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms,
+/// hard disks about 10 ms.
 const SYNC_MAX: Duration = Duration::from_millis(20);
 /// How many syncs are measured. Their median counts, because other programs use the disk as well.
 const SYNCS: usize = 15;
@@ -28,6 +30,7 @@ const SYNCS: usize = 15;
 const SYNCS_TIME_MAX: Duration = Duration::from_secs(1);
 const SYNC_BYTES: usize = 4096;
 
+/// Checks the free bytes and inodes on the disk of the data directory `data`. If both run out, the bytes are reported.
 pub fn disk_space(data: &Path) -> Finding {
     let check = Check::DiskSpace;
     let disk = match statvfs(data) {
@@ -43,16 +46,17 @@ pub fn disk_space(data: &Path) -> Finding {
     check.good_if(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
 
-/// The time of a sync in the data directory, with a file that has no name.
+/// Checks how long a sync takes in the data directory. The file for this has no name, so nothing is left behind.
 pub fn disk_sync(data: &Path) -> Finding {
     let check = Check::DiskSync;
     let times = match sync_times(data) {
         Ok(times) => times,
-        // Any other error may only mean that this user, or this file system, cannot make such a file.
+        // These errors come from a full or failing disk, so they affect the node too.
         Err(why @ (Errno::NOSPC | Errno::DQUOT | Errno::ROFS | Errno::IO)) => {
             let found = format!("cannot write a file in {}: {}", data.display(), plain(&why));
             return check.bad(found, "the node cannot write either: `df`, `df -i` and `dmesg` tell more");
         }
+        // Any other error may only mean that this user, or this file system, cannot make a file without a name.
         Err(why) => return check.skipped(format!("cannot write a file without a name in {}: {why}", data.display())),
     };
     let median = times[times.len() / 2];
@@ -81,11 +85,12 @@ fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Checks the node's hard limit of open files, to which a node raises its soft limit.
+/// Checks how many files the node may open. A node raises its soft limit to its hard limit, so the hard limit counts.
 pub fn open_files(data: &Path) -> Finding {
+    // Read the limit of the node that uses `data`, or else of any node on this machine, or else of this process.
     let node_of_data = data.canonicalize().ok().and_then(|data| Daemon::find(&Service::Node(data)));
     let node = node_of_data.or_else(|| Daemon::find(&Service::AnyNode));
-    let (who, limit) = match node.and_then(|node| open_files_limit(node.pid)) {
+    let (who, limit) = match node.and_then(|node| hard_limit_of_open_files(node.pid)) {
         Some(files) => ("the node", files),
         None => ("a node that is started from this shell", getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)),
     };
@@ -97,20 +102,23 @@ pub fn open_files(data: &Path) -> Finding {
     Check::OpenFiles.good_if(limit >= OPEN_FILES_WANTED, found, &advice)
 }
 
-fn open_files_limit(pid: u32) -> Option<u64> {
+fn hard_limit_of_open_files(pid: u32) -> Option<u64> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
     let soft_and_hard = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     soft_and_hard.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Other machines may make the backups, so a node without them only gets a hint. `None`: no node, and no backups.
+/// Checks this machine's nightly backup. If that is turned off, another machine may make the backups. So a node then
+/// gets only a hint, and any other machine gets no finding.
 pub fn backup(is_node: bool) -> Option<Finding> {
     const ADVICE: &str = "mend the cause, and run `keelfs nightly run`";
     const HINT: &str = "this machine makes no nightly backup; turn it on with `keelfs nightly on DIR`";
     match nightly::health() {
+        // The nightly backup is turned off.
         Ok(None) => is_node.then(|| Check::Backup.good(HINT)),
         Ok(Some(NightlyHealth::Good(found))) => Some(Check::Backup.good(found)),
         Ok(Some(NightlyHealth::Bad { found, advice })) => Some(Check::Backup.bad(found, advice)),
+        // An error is a bad finding only for root. Another user may just lack a permission.
         Err(why) if rustix::process::geteuid().is_root() => Some(Check::Backup.bad(why.message, ADVICE)),
         Err(why) => Some(Check::Backup.skipped(why.message)),
     }
@@ -136,7 +144,8 @@ pub fn keys(directory: Option<&Path>) -> Finding {
         Ok(()) => check.good(format!(
             "the {role} certificate in {shown} is valid for more than {days} days, and its key is private"
         )),
-        // The error is not shown, because it describes the certificate as of that future day.
+        // `valid_for` verifies the certificate as if that many days had passed. Its error is not shown, because it
+        // would call the certificate expired already.
         Err(_) => check.bad(
             format!("the certificate in {shown} expires within {days} days"),
             "replace it, and those of the other machines (docs/keys.md)",
@@ -144,6 +153,7 @@ pub fn keys(directory: Option<&Path>) -> Finding {
     }
 }
 
+/// Checks that FUSE is available, and that this kernel has all features that mounts need.
 pub fn fuse() -> Vec<Finding> {
     let check = Check::Fuse;
     let missing = check_fuse().err().map(|why| check.bad("mounts are not possible", why.message));
@@ -152,11 +162,14 @@ pub fn fuse() -> Vec<Finding> {
     if found.is_empty() { vec![check.good("the kernel supports all that mounts need")] } else { found }
 }
 
-/// Linux ends processes when memory runs out, and a node is often the largest one.
+/// Checks that the machine's memory is not nearly used up. Linux kills large processes when memory runs out, and a
+/// node is often the largest one.
 pub fn memory() -> Finding {
-    let Some(limit) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
-    let found = format!("{} of {} are in use", size(limit.used), size(limit.bytes));
+    let Some(memory) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
+    let found = format!("{} of {} are in use", size(memory.used), size(memory.bytes));
+    // The use counts as close to the limit from 90 % on. The threshold is lower if an earlier measurement was close,
+    // but this check measures only once.
     let was_close = false;
-    let is_close = limit.is_close(was_close);
+    let is_close = memory.is_close(was_close);
     Check::Memory.good_if(!is_close, found, "end other programs, or give the machine more memory")
 }

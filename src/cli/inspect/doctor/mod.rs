@@ -22,6 +22,7 @@ use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::machine::settings::local::{Local, NODES};
 use crate::monitor::health::Overview;
+use crate::net::NodeList;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
@@ -29,14 +30,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The time limit for finding the addresses of the nodes, and then that of the checks of the connections.
+/// The time limit of each of the two steps that need the network: first finding the addresses of the nodes, and then
+/// checking the connections to them.
 const CHECK_TIME: Duration = Duration::from_secs(4);
-/// The time limit for the overview of the cluster. It is longer, because a silent node delays several requests in a
-/// row.
+/// The time limit for the *overview*: the state and the problems of the cluster, as `keelfs status` shows them. This
+/// limit is the longest, because a silent node delays several requests in a row.
 const OVERVIEW_TIME: Duration = Duration::from_secs(9);
-/// The time limit for looking up the names of the members, within the overview.
+/// The part of [`OVERVIEW_TIME`] that looking up the names of the members may take.
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
-/// The time limit for the checks of this machine, which run beside both steps of [`CHECK_TIME`].
+/// The time limit for the checks of this machine. They run while the two steps that need the network do, so they may
+/// take as long as both together.
 const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 
 /// `keelfs doctor`
@@ -72,8 +75,9 @@ fn drop_misleading(findings: &mut Vec<Finding>, is_superseded: bool) {
     if is_superseded && has_failed(findings, Check::Service) {
         findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
     }
-    // These checks have several findings, and a good one must not contradict a bad one. For example, the files of a
-    // revoked certificate look good, and so does a mount whose users still have its dead predecessor.
+    // Each of these checks can have several findings, and a good one would seem to contradict a bad one. For example,
+    // the nodes refuse this machine's certificate as revoked, while the check of its files finds it valid. So once a
+    // check has a bad finding, only its bad findings are shown.
     for check in [Check::Keys, Check::Mounts, Check::Nodes, Check::DiskSpace] {
         if has_failed(findings, check) {
             findings.retain(|finding| finding.check != check || finding.needs_change());
@@ -91,15 +95,17 @@ type LocalCheck = (Check, Box<dyn FnOnce() -> Vec<Finding> + Send>);
 /// Runs the checks of this machine. Each gets a thread, because a disk or a mount may not respond. `data` is the node's
 /// data directory, and `keys` is the certificate directory.
 async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
+    // Makes a check of the data directory, which is skipped if this machine has none.
     let with_data = |check: Check, run: fn(&Path) -> Finding| -> LocalCheck {
         let data = data.clone();
-        let none = "no data directory of a node: name it with --data";
-        (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
+        let why_skipped = "no data directory of a node: name it with --data";
+        (check, Box::new(move || vec![data.map_or_else(|| check.skipped(why_skipped), |data| run(&data))]))
     };
     let is_node = data.is_some();
     let for_mounts = local.clone();
     let for_containers = local.clone();
-    // These checks do little but wait for a disk or a mount, so a timeout is a finding.
+
+    // These checks do little but wait for a disk or a mount. So if one of them times out, that is a bad finding.
     let of_storage: [LocalCheck; 5] = [
         with_data(Check::DiskSpace, machine::disk_space),
         with_data(Check::DiskSync, machine::disk_sync),
@@ -107,6 +113,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
     ];
+    // If one of these checks times out, it counts as not checked.
     let others: [LocalCheck; 6] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::OpenFiles, machine::open_files),
@@ -115,6 +122,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];
+
     let advice = "a disk or a mount may be overloaded, or hang: try again, and look for errors with `dmesg`";
     let of_storage = of_storage.map(|check| run_in_time(check, Some(advice)));
     let others = others.map(|check| run_in_time(check, None));
@@ -135,6 +143,7 @@ async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str
 
 /// Runs the checks that need the nodes.
 async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> {
+    // Unless a flag or the environment names a cluster, the one to check is that to which this machine belongs.
     let has_cluster_flag = args.node.is_some() || args.dir.is_some();
     let is_own_cluster = !has_cluster_flag && matches!(client::nodes_of_environment(), Ok(None));
     if is_own_cluster && args.tls.is_none() && local.needs_root() {
@@ -152,10 +161,11 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
         timeout_at(deadline, overview(&remote)),
         timeout(CHECK_TIME, check_snapshot_access(&remote))
     );
-    let overview = overview.ok().flatten();
+    // An overview that has timed out is missing, like one that has failed.
+    let overview = overview.unwrap_or(None);
 
-    let own_list = std::fs::read_to_string(NODES).ok().filter(|_| is_own_cluster).and_then(|list| list.parse().ok());
-    let mut findings = nodes::reached(&probes, overview.as_ref(), own_list);
+    let mounted_nodes = if is_own_cluster { nodes_of_this_client() } else { None };
+    let mut findings = nodes::check_responses(&probes, overview.as_ref(), mounted_nodes);
     match &overview {
         Some(overview) => findings.extend(nodes::problems(overview, &probes).into_iter().chain(schedules(overview))),
         // A finding about the connections already explains why there is no overview.
@@ -165,14 +175,22 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     findings.extend(nodes::clocks(&probes));
     findings.extend(nodes::round_trips(&probes));
     findings.extend(nodes::versions(&probes));
-    findings.extend(snapshot_access.ok().flatten());
+    if let Ok(Some(finding)) = snapshot_access {
+        findings.push(finding);
+    }
     findings
+}
+
+/// The nodes that `keelfs setup` has listed for this machine's mounts. `None`: this machine was not set up as a client,
+/// or the list cannot be read.
+fn nodes_of_this_client() -> Option<NodeList> {
+    std::fs::read_to_string(NODES).ok()?.parse().ok()
 }
 
 /// Finds the cluster on another thread and with a time limit, because the lookup of names may hang.
 async fn find_cluster(args: RemoteArgs, local: Arc<Local>) -> ExitResult<Remote> {
-    let finding = tokio::task::spawn_blocking(move || find::cluster_with_own_keys(&args, &local));
-    match timeout(CHECK_TIME, finding).await {
+    let search = tokio::task::spawn_blocking(move || find::cluster_with_own_keys(&args, &local));
+    match timeout(CHECK_TIME, search).await {
         Ok(Ok(remote)) => remote,
         _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
     }
@@ -183,8 +201,8 @@ async fn overview(remote: &Remote) -> Option<Overview> {
     Some(remote.overview(roster, LOOKUP_TIME).await)
 }
 
-/// Reports the schedules of snapshots. A cluster may do without snapshots, so the finding is always good. `None`: no
-/// node tells the schedules, or a schedule fails.
+/// Reports the schedules that take snapshots of the tree. A cluster may do without snapshots, so the finding is always
+/// good. `None`: no node reports the schedules, or one is failing, which the overview already lists as a problem.
 fn schedules(overview: &Overview) -> Option<Finding> {
     let report = overview.tree_snapshots.as_ref().filter(|report| report.failing_schedules.is_empty())?;
     Some(Check::Snapshots.good(match &report.schedules[..] {
@@ -193,8 +211,9 @@ fn schedules(overview: &Overview) -> Option<Finding> {
     }))
 }
 
-/// Checks that no real directory hides the snapshots, and mentions who can read them. That risk is only mentioned,
-/// because the mount options of other machines are unknown. `None`: no snapshot is known.
+/// Programs find the snapshots in the virtual directory `.snapshots`. This checks that no real directory of that name
+/// hides them. Otherwise the finding mentions who can read old files there by default. That risk is not a bad finding,
+/// because a mount option removes it, and the options of other machines are unknown. `None`: no snapshot is known.
 async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
     let tree = remote.tree().await.ok()?;
     if tree.snapshots().await.ok()?.is_empty() {

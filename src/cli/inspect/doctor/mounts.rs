@@ -3,6 +3,9 @@
 //! A mount keeps the program and the options of its start. For example, after `hard` is added to a line of
 //! `/etc/fstab`, the running mount still lacks it, and the finding advises `keelfs remount`. A mount may also be
 //! missing, dead or silent. In this file, `servers` are the processes that serve mounts on this machine.
+//!
+//! A node makes the mount that its settings name. A client has no node, so `keelfs setup` gives it a line in
+//! `/etc/fstab`, and lists the cluster's nodes in the file [`NODES`].
 
 use super::finding::{Check, Finding};
 use super::volumes;
@@ -36,7 +39,7 @@ struct WantedMount {
     options: String,
     /// The shell command that makes the mount.
     command: String,
-    /// The node makes this mount.
+    /// Whether the node makes this mount, rather than a line of `/etc/fstab`.
     is_of_node: bool,
     /// Whether `keelfs remount` replaces the mount.
     can_remount: bool,
@@ -44,9 +47,10 @@ struct WantedMount {
 
 /// Checks each mount that exists or should exist.
 pub fn check(local: &Local) -> Vec<Finding> {
+    // Each mount point, with what a file asks for there. `None`: the mount exists, but no file asks for it.
     let existing = table::mounts().into_iter().filter(|mount| mount.is_ours());
     let mut mounts: BTreeMap<PathBuf, Option<WantedMount>> = existing.map(|mount| (mount.path, None)).collect();
-    for (path, wanted) in of_fstab().into_iter().chain(of_node(local)) {
+    for (path, wanted) in wanted_by_fstab().into_iter().chain(wanted_by_node(local)) {
         mounts.insert(points::absolute(&path).unwrap_or(path), Some(wanted));
     }
     let servers = Daemon::all(&Service::AnyMount);
@@ -60,6 +64,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
     });
     findings.extend(check_detached(&servers));
 
+    // A client that should have a mount needs a line for it in fstab. Lines of bind mounts do not count.
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
     let is_client_with_mount = wants_mount && Path::new(NODES).exists();
     if is_client_with_mount && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
@@ -69,7 +74,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
 }
 
 /// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
-fn of_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
+fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     let (file, settings) = local.settings_of_node()?;
     let directory = DataDirectory::open(&settings.data).ok()?;
     if directory.removed {
@@ -88,18 +93,29 @@ fn of_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     Some((settings.mount.clone()?, wanted))
 }
 
-/// Whether the mounts of `keelfs setup` are prepared for containers.
+/// Checks that the mounts of `keelfs setup` suit containers. `keelfs setup --containers` *prepares* a machine for them:
+/// it chooses the mount options, and lists the systemd units that must start after the mount.
 pub fn check_containers(local: &Local) -> Vec<Finding> {
-    let node_mount = local.settings_of_package().and_then(|_| of_node(local)).map(|(path, own)| (path, own.options));
-    let client_mounts = fstab::lines_of_client().into_iter().map(|line| (line.target, line.options));
     // The options of each mount, by mount point.
-    let mounts: BTreeMap<PathBuf, String> = node_mount.into_iter().chain(client_mounts).collect();
+    let mut mounts: BTreeMap<PathBuf, String> = BTreeMap::new();
+    if local.settings_of_package().is_some()
+        && let Some((path, wanted)) = wanted_by_node(local)
+    {
+        mounts.insert(path, wanted.options);
+    }
+    for line in fstab::lines_of_client() {
+        mounts.insert(line.target, line.options);
+    }
     if containers::are_chosen() {
         return check_container_options(mounts).into_iter().chain(check_listed_units()).collect();
     }
 
-    // The machine is not prepared for containers. That is a problem only if a container uses a mount.
-    let Some(hint) = containers::hint().filter(|_| !mounts.is_empty()) else { return Vec::new() };
+    // The machine is not prepared for containers. That is a problem only if a container uses a mount. There is nothing
+    // to say if no container engine is installed, or if there is no mount.
+    let Some(hint) = containers::hint() else { return Vec::new() };
+    if mounts.is_empty() {
+        return Vec::new();
+    }
     let points: Vec<_> = mounts.into_keys().chain(fstab::lines().into_iter().map(|line| line.target)).collect();
     let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
     vec![CHECK.bad(
@@ -108,7 +124,8 @@ pub fn check_containers(local: &Local) -> Vec<Finding> {
     )]
 }
 
-/// Hosts that an earlier release has prepared for containers lack `hard` and `restart`.
+/// Reports the first mount that lacks the option `hard` or `restart`. Containers need both to get over an outage, but
+/// earlier releases did not add them when they prepared a machine.
 fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding> {
     let mut lacking = mounts.into_iter().map(|(path, options)| (path, containers::missing_outage_options(&options)));
     let (path, missing) = lacking.find(|(_, missing)| !missing.is_empty())?;
@@ -122,7 +139,8 @@ fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding>
     ))
 }
 
-/// Checks that systemd knows each unit that the user has added to the list of the mount's users.
+/// The administrator can add units to the list of those that must start after the mount. This checks that systemd knows
+/// each added unit.
 fn check_listed_units() -> Option<Finding> {
     let mut unknown = containers::added_units();
     // systemd shows only the instances of a template, so `name@.service` is looked up as `name@any.service`.
@@ -137,7 +155,7 @@ fn check_listed_units() -> Option<Finding> {
 }
 
 /// The mounts that `/etc/fstab` asks for. A mount on demand counts only while it is mounted.
-fn of_fstab() -> Vec<(PathBuf, WantedMount)> {
+fn wanted_by_fstab() -> Vec<(PathBuf, WantedMount)> {
     let mut all = Vec::new();
     for line in fstab::lines() {
         let is_on_demand = line.has("noauto") || line.has("x-systemd.automount");
@@ -172,35 +190,42 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
         }
     }
 
-    // The advice for mounting again: `remount` does it by hand, and `renew` prefers `keelfs remount`.
-    let remount = match wanted {
+    // There are two ways to mount again. The user can always do it by hand. For a mount that still responds,
+    // `keelfs remount` is better, if it can replace this mount.
+    let remount_by_hand = match wanted {
         Some(wanted) => format!("end the programs that use it, and run `keelfs umount {shown} && {}`", wanted.command),
         None => format!("run `keelfs umount {shown}`, and mount it again"),
     };
-    let renew = if wanted.is_some_and(|wanted| wanted.can_remount) { "run `keelfs remount`" } else { &remount };
+    let can_remount = wanted.is_some_and(|wanted| wanted.can_remount);
+    let remount = if can_remount { "run `keelfs remount`" } else { &remount_by_hand };
+
+    // Several processes may serve this path: after a lazy unmount, a former mount runs as long as programs use it.
     let processes: Vec<_> = servers.iter().filter(|server| server.mount_point().as_deref() == Some(path)).collect();
     match probe::health(path) {
         Health::Responds => match difference(&processes, path, wanted) {
-            Some(difference) => CHECK.bad(format!("{shown} {difference}"), renew),
+            Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
+            // One process is as wanted, so a process of another release belongs to a former mount.
             None if processes.into_iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
             ),
             None => CHECK.good(format!("{shown} responds")),
         },
-        Health::Dead => CHECK.bad(format!("the process that served {shown} has ended"), remount),
-        Health::Failed => CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount}")),
+        Health::Dead => CHECK.bad(format!("the process that served {shown} has ended"), remount_by_hand),
+        Health::Failed => {
+            CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount_by_hand}"))
+        }
         Health::Deleted => CHECK.bad(
             format!("the source of the mount at {shown} was deleted"),
-            format!("restore the source if it is missing. If this finding stays, {renew}"),
+            format!("restore the source if it is missing. If this finding stays, {remount}"),
         ),
         Health::Unreachable => CHECK.skipped(format!("this user cannot access {shown}")),
         Health::Silent => CHECK.bad(format!("{shown} does not respond"), remedy_for_silence(path, wanted, servers)),
     }
 }
 
-/// The advice for a mount that does not respond. It ends the mount's process, because after a lazy unmount alone, the
-/// programs would go on waiting in the detached mount.
+/// The advice for a mount that does not respond. As the last resort, the user should kill the mount's process. A lazy
+/// unmount alone would not help, because programs would go on waiting in the detached mount.
 fn remedy_for_silence(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) -> String {
     let server =
         table::mounted_at(path).and_then(|mount| servers.iter().find(|server| is_served_by(&mount, server.pid)));
@@ -220,12 +245,13 @@ fn remedy_for_silence(path: &Path, wanted: Option<&WantedMount>, servers: &[Daem
     )
 }
 
+/// The advice for a mount whose process is paused by a signal such as SIGSTOP.
 fn remedy_for_stop(server: &Daemon) -> String {
     format!("its process is stopped, so programs there wait: run `kill -CONT {}`", server.pid)
 }
 
-/// Finds stopped processes whose mounts are detached. After a lazy unmount, no path leads to a mount, but programs may
-/// still wait in it.
+/// Finds mounts that are detached and whose process is paused by a signal. After a lazy unmount, no path leads to such
+/// a mount, so `check_mount` misses it. But programs may still wait in it.
 fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
     let mounts = table::mounts();
     let mut findings = Vec::new();
@@ -242,19 +268,23 @@ fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
 fn check_options(options: &str) -> ExitResult {
     let mut others = Vec::new();
     for option in fuse::split(options) {
-        match option.strip_prefix(TLS_OPTION) {
-            None if option == "bind" || option == "rbind" => return Ok(()),
-            None => others.push(option),
-            // Root makes these mounts, and other users cannot read root's private key.
-            Some(keys) if rustix::process::geteuid().is_root() => drop(Keys::load(Path::new(keys))?),
-            Some(_) => {}
+        if let Some(certificate_directory) = option.strip_prefix(TLS_OPTION) {
+            // Root makes these mounts. For other users, loading root's private key would fail even if all is well.
+            if rustix::process::geteuid().is_root() {
+                Keys::load(Path::new(certificate_directory))?;
+            }
+        } else if option == "bind" || option == "rbind" {
+            // The kernel makes a bind mount by itself, so keelfs never sees these options.
+            return Ok(());
+        } else {
+            others.push(option);
         }
     }
     mount_options(&others).map(drop)
 }
 
-/// Describes how the mount at `path` differs from a new one. `processes` are those that serve this path. A mount keeps
-/// its program and its options through upgrades and restarts of the node.
+/// Describes how the running mount at `path` differs from what mounting it again would give. A mount keeps its program
+/// and its options through upgrades and restarts of the node. `processes` are those that serve this path.
 fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&WantedMount>) -> Option<String> {
     let mut last_difference = None;
     for process in processes {
@@ -280,23 +310,26 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
         return Some(format!("shows {}, but {file} asks for {directory}", export.path));
     }
 
-    // A client's mount may be read-only because of its certificate. A node's certificate is never the reason.
+    // The kernel's flag `ro` is compared only for a node's mount. A client's mount may have that flag without the
+    // option, because the client's certificate allows only reading.
     let is_node_mount_read_only = *is_of_node && table::mounted_at(path)?.has("ro");
-    if is_node_mount_read_only && !effect(options)?.read_only {
+    if is_node_mount_read_only && !comparable_options(options)?.read_only {
         return Some(format!("is read-only, but {file} does not ask for that"));
     }
 
     let running = process.option("-o").unwrap_or_default();
-    let differs = effect(&running.to_string_lossy())? != effect(options)?;
+    let differs = comparable_options(&running.to_string_lossy())? != comparable_options(options)?;
     differs.then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
 }
 
-/// What these options mean for a running mount, without what mount(8) and systemd add by themselves.
-fn effect(options: &str) -> Option<MountOptions> {
+/// Parses mount options, so that those of a running mount can be compared with those in a file. `None`: they are
+/// invalid.
+fn comparable_options(options: &str) -> Option<MountOptions> {
     let defaults = mount_options(&[]).ok()?;
     let mut parsed = defaults.clone();
     parsed.take_known(&fuse::split(options)).ok()?;
-    // These options are not compared, so they get their defaults.
+    // mount(8) and systemd add options by themselves, which must not count as differences. So these fields are reset to
+    // their defaults.
     let MountOptions { retry, execute, labels, without_effect, .. } = defaults;
     Some(MountOptions { retry, execute, labels, without_effect, ..parsed })
 }

@@ -1,4 +1,8 @@
 //! The checks of the connections to the nodes that the user has named, and the problems of their cluster.
+//!
+//! The checks have two sources. A [`Probe`] is what this machine measures when it asks one address directly. The
+//! [`Overview`] is the state of all members as `keelfs status` shows it, and is missing if the cluster has not answered
+//! in time. A problem that both sources show, such as a node that is down, is reported only once.
 
 use super::finding::{Check, Finding};
 use crate::client::ClusterProbe;
@@ -16,20 +20,21 @@ use std::time::{Duration, Instant};
 const CLOCK_MAX: Duration = Duration::from_millis(500);
 /// The slowest acceptable round trip. A change takes up to three of them in sequence.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
-/// The fastest of so many round trips counts: the others waited for something else.
+/// How many round trips to a node are measured. The fastest counts, because the others also waited for something else.
 const ROUND_TRIPS: usize = 5;
 
-/// What one node reported.
+/// The result of asking the node at one address.
 pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
-    /// The fastest round trip.
+    /// The fastest round trip. It has a meaning only if the node has responded.
     round_trip: Duration,
     /// The offset of the node's clock, as measured in that round trip.
     clock: Option<ClockOffset>,
 }
 
+/// Probes all named nodes at the same time, for at most `limit`.
 pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
     let deadline = remote.deadline().min(Instant::now() + limit);
     join_all(remote.nodes().iter().map(|address| probe(remote, *address, deadline))).await
@@ -57,10 +62,11 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
     probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
 }
 
-/// Checks that the named nodes respond, belong to one cluster, and are all of its members. `own_list` has the nodes
-/// that this machine mounts, if it is a client.
-pub fn reached(probes: &[Probe], overview: Option<&Overview>, own_list: Option<NodeList>) -> Vec<Finding> {
+/// Checks that the named nodes respond, belong to one cluster, and are all of its members. If this machine is a client,
+/// `mounted_nodes` is the list of nodes with which its mounts start.
+pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, mounted_nodes: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
+    // If a node refuses this machine's certificate as revoked, that is the only finding.
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
         let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
         return vec![Check::Keys.bad(why, advice)];
@@ -68,25 +74,25 @@ pub fn reached(probes: &[Probe], overview: Option<&Overview>, own_list: Option<N
 
     let members: Vec<_> = overview.iter().flat_map(|overview| &overview.nodes).map(|node| &node.report).collect();
     let hosts = members.iter().map(|member| member.host.clone()).collect();
-    let mut findings = Vec::from_iter(own_list.and_then(|list| outdated(&list, hosts)));
-    findings.extend(probes.iter().filter_map(|probe| unreachable(probe, &members)));
+    let mut findings = Vec::from_iter(mounted_nodes.and_then(|list| outdated_list(&list, hosts)));
+    findings.extend(probes.iter().filter_map(|probe| no_connection(probe, &members)));
     findings.extend(mixed_clusters(probes));
 
     if findings.is_empty() {
         let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
         let respond = if reached.len() == 1 { "responds" } else { "respond" };
-        findings.push(check.good(format!("{} {respond}", nodes(&reached))));
-        let others: BTreeSet<NodeId> =
+        findings.push(check.good(format!("{} {respond}", list_of(&reached))));
+        let unprobed: BTreeSet<NodeId> =
             members.iter().map(|member| member.id).filter(|member| !reached.contains(member)).collect();
-        if !others.is_empty() {
-            findings.push(check.skipped(format!("{}: name all nodes with --node", nodes(&others))));
+        if !unprobed.is_empty() {
+            findings.push(check.skipped(format!("{}: name all nodes with --node", list_of(&unprobed))));
         }
     }
     findings
 }
 
 /// The finding for a node that has not responded. `members` is empty if the members are unknown.
-fn unreachable(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
+fn no_connection(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
     let Err(why) = &probe.status else { return None };
     let member = members.iter().find(|member| member.address == probe.address);
     let advice = if !members.is_empty() && member.is_none() {
@@ -105,16 +111,19 @@ fn mixed_clusters(probes: &[Probe]) -> Option<Finding> {
         by_cluster.clusters.entry(status.cluster).or_default().push(probe.address);
     }
     let found = match by_cluster.choose() {
+        // The clusters are unrelated.
         Err(error) => error.to_string(),
-        Ok(Some((_, Some(warning)))) => warning,
+        // `keelfs recover` has replaced one cluster by another, but nodes of the former one still run.
+        Ok(Some((_current_cluster, Some(warning)))) => warning,
+        // There is one cluster, or no node has responded.
         Ok(_) => return None,
     };
     Some(Check::Nodes.bad(found, "correct the list of nodes, on all machines"))
 }
 
 /// The finding if a client's list of nodes differs from the members. A running mount follows the changes of the
-/// members, but the next mount starts from the list.
-fn outdated(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> {
+/// members, but the next mount starts from the list. `members` has their hosts, and is empty if they are unknown.
+fn outdated_list(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> {
     let listed: BTreeSet<_> = list.0.iter().map(ToString::to_string).collect();
     if members.is_empty() || listed == members {
         return None;
@@ -134,7 +143,10 @@ fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Opti
     let report = problem.node.and_then(|node| overview.report(node));
     let probe = probes.iter().find(|probe| report.is_some_and(|report| report.address == probe.address));
     let check = match problem.name {
+        // `check_responses` reports a node whose probe has failed.
         "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
+        // `clocks` compares each probed node with this machine. That also covers the problem that names no node, which
+        // says that this machine's own clock is wrong.
         "wrong-clock" if probe.is_some() || report.is_none() => return None,
         "wrong-clock" => Check::Clock,
         "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
@@ -166,6 +178,7 @@ pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     findings
 }
 
+/// Checks the round trip to the slowest node. `None`: no node has responded.
 pub fn round_trips(probes: &[Probe]) -> Option<Finding> {
     let (probe, status) = responding(probes).max_by_key(|(probe, _)| probe.round_trip)?;
     let found = format!("{:.1} ms to node {}, the farthest", probe.round_trip.as_secs_f64() * 1e3, status.node);
@@ -173,17 +186,19 @@ pub fn round_trips(probes: &[Probe]) -> Option<Finding> {
     Some(Check::RoundTrips.good_if(probe.round_trip <= ROUND_TRIP_MAX, found, advice))
 }
 
+/// Checks that all nodes run the same release. `None`: no node has responded.
 pub fn versions(probes: &[Probe]) -> Option<Finding> {
     let mut versions: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
     for (_, status) in responding(probes) {
         versions.entry(&status.version).or_default().insert(status.node);
     }
-    let found: Vec<_> = versions.iter().map(|(version, which)| format!("{version} on {}", nodes(which))).collect();
+    let found: Vec<_> = versions.iter().map(|(version, nodes)| format!("{version} on {}", list_of(nodes))).collect();
     let advice = "complete the upgrade: some features wait until all nodes run the same release";
     (!found.is_empty()).then(|| Check::Versions.good_if(found.len() == 1, found.join(", "), advice))
 }
 
-fn nodes(which: &BTreeSet<NodeId>) -> String {
-    let list: Vec<_> = which.iter().map(NodeId::to_string).collect();
+/// For example, `node 1` or `nodes 2, 3`.
+fn list_of(nodes: &BTreeSet<NodeId>) -> String {
+    let list: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
     format!("{} {}", if list.len() == 1 { "node" } else { "nodes" }, list.join(", "))
 }

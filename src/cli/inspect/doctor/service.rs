@@ -1,4 +1,7 @@
 //! Compares the node that the settings ask for with what systemd runs.
+//!
+//! The keelfs package installs one settings file, and a systemd service that runs a node with those settings. The
+//! finding is bad if, for example, that service is stopped, or if the settings were edited after it started.
 
 use super::finding::{Check, Finding};
 use crate::machine::error::{Exit, ExitResult};
@@ -29,14 +32,16 @@ pub fn check(local: &Local) -> Option<Finding> {
     }
     Some(match DataDirectory::open(data) {
         Err(why) => CHECK.bad(why.message, remedy::of_package(data)),
-        Ok(own) if own.removed => CHECK.good("the node has left its cluster"),
-        Ok(_) if manager::has_node_unit() => of_unit(data).unwrap_or_else(|why| CHECK.skipped(why.message)),
+        Ok(directory) if directory.removed => CHECK.good("the node has left its cluster"),
+        Ok(_) if manager::has_node_unit() => check_unit(data).unwrap_or_else(|why| CHECK.skipped(why.message)),
+        // This machine has no systemd service for the node, so any process of a node counts.
         Ok(_) if Daemon::find(&Service::AnyNode).is_some() => CHECK.good("the node runs"),
         Ok(_) => CHECK.bad("the node does not run", format!("run `keelfs serve --config {SETTINGS}`")),
     })
 }
 
-/// The finding for a machine without a data directory, which is expected only on a client.
+/// The finding for a machine without a data directory. `None`: the machine is a client, which needs none, or its
+/// certificate cannot be loaded.
 fn without_data(settings: &Settings) -> Option<Finding> {
     let keys = settings.tls.as_deref().filter(|keys| keys.exists());
     let Some(keys) = keys else {
@@ -44,6 +49,7 @@ fn without_data(settings: &Settings) -> Option<Finding> {
                      `keelfs setup --invitation -`";
         return Some(CHECK.skipped(found));
     };
+    // Only a client has the file `NODES`, which lists the nodes that it mounts.
     if Path::new(NODES).exists() || Keys::load(keys).ok()?.role() == Role::Client {
         return None;
     }
@@ -57,13 +63,13 @@ fn without_data(settings: &Settings) -> Option<Finding> {
 }
 
 /// Checks the node that systemd should run, with the data directory `data`.
-fn of_unit(data: &Path) -> ExitResult<Finding> {
+fn check_unit(data: &Path) -> ExitResult<Finding> {
     let at_boot = manager::node_property("UnitFileState")?;
     let enable = manager::enabling_command("keelfs", &at_boot);
     if at_boot.starts_with("masked") {
         return Ok(CHECK.bad("the service is masked", format!("run `{enable}`")));
     }
-    let Some(pid) = manager::node_process()? else { return of_stopped_unit(data, &enable) };
+    let Some(pid) = manager::node_process()? else { return check_stopped_unit(data, &enable) };
     Ok(if manager::node_property("ActiveState")? == "activating" {
         CHECK.bad(format!("the node is not ready: {}", manager::node_property("StatusText")?), "see `keelfs status`")
     } else if at_boot != "enabled" {
@@ -78,11 +84,15 @@ fn of_unit(data: &Path) -> ExitResult<Finding> {
 }
 
 /// The finding for a service that has no process. `enable` is the command that starts the service.
-fn of_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
-    if let Some(Daemon { pid, .. }) = Daemon::all(&Service::AnyNode).into_iter().find(|node| has_open(node, data)) {
+fn check_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
+    // Somebody may have started the node by hand. That process must end before the service can use the data directory:
+    // `tail --pid` waits for its end.
+    let nodes = Daemon::all(&Service::AnyNode);
+    if let Some(Daemon { pid, .. }) = nodes.into_iter().find(|node| has_file_open_in(node, data)) {
         let advice = format!("run `kill {pid} && tail --pid {pid} -f /dev/null && {enable}`");
         return Ok(CHECK.bad(format!("the node runs outside its service, as process {pid}"), advice));
     }
+    // If the node has exited because its data is damaged, starting it again would not help.
     let exit = manager::node_property("ExecMainStatus")?;
     let is_damaged = exit.parse() == Ok(Exit::Damaged as i32);
     let advice = if is_damaged { remedy::of_package(data) } else { format!("run `{enable}`") };
@@ -90,13 +100,13 @@ fn of_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
 }
 
 /// Whether a node's process has a file in `data` open. A machine may also run the nodes of another cluster.
-fn has_open(node: &Daemon, data: &Path) -> bool {
+fn has_file_open_in(node: &Daemon, data: &Path) -> bool {
     let Ok(data) = data.canonicalize() else { return false };
     workloads::files_of(node.pid).iter().any(|file| file.link.read_link().is_ok_and(|path| path.starts_with(&data)))
 }
 
 /// Whether the settings were changed after the node's start, which systemd gives in microseconds of the monotonic
-/// clock.
+/// clock. A file's time is from the wall clock instead, so this compares how long ago both events were.
 fn are_settings_newer(started_microseconds: &str) -> bool {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
     let started = started_microseconds.parse().map_or(now, Duration::from_micros);

@@ -4,6 +4,9 @@
 //! A container keeps the mount that it got at its start. For example, the process of a mount is killed, and the machine
 //! mounts again. The machine's mount is then healthy, but the container still has the dead one, and fails until it is
 //! restarted. So these checks look at the mounts and open files of each process, in `/proc`.
+//!
+//! A *workload* is a container or a service. A *volume* is a directory of the tree that is mounted into a workload. The
+//! kernel gives each mount of keelfs a device number, which also appears with its volumes and its open files.
 
 use super::finding::{Check, Finding};
 use crate::machine::host::engines::Engine;
@@ -14,7 +17,7 @@ use crate::proc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// The most users that a finding names. It only counts the others.
+/// The most workloads and processes that a finding names. It only counts the others.
 const NAMES_MAX: usize = 20;
 
 pub fn check() -> Vec<Finding> {
@@ -24,27 +27,33 @@ pub fn check() -> Vec<Finding> {
         .collect()
 }
 
+/// Finds the processes that have a volume or an open file on a *dead* mount: one whose own process has ended.
 fn on_dead_mounts() -> Option<Finding> {
     let mut search = Search::for_all();
-    let mut has_dead_volume_by_view = BTreeMap::new();
-    let is_user = |pid: &u32| {
-        let cached = has_dead_volume_by_view.entry(view_of(*pid));
-        let has_dead_volume = *cached.or_insert_with(|| search.has_dead_volume(*pid));
-        has_dead_volume || search.has_dead_file(*pid, workloads::files_of(*pid))
-    };
-    let users = list_of(proc::processes().filter(is_user))?;
+    // A table of mounts can be long, and many processes have the same one. So each table is searched only once.
+    let mut has_dead_volume_by_table = BTreeMap::new();
+    let mut users = Vec::new();
+    for pid in proc::processes() {
+        let cached = has_dead_volume_by_table.entry(mount_table_id(pid));
+        let has_dead_volume = *cached.or_insert_with(|| search.has_dead_volume(pid));
+        if has_dead_volume || search.has_dead_file(pid, workloads::files_of(pid)) {
+            users.push(pid);
+        }
+    }
+    let users = list_of(users.into_iter())?;
     Some(Check::Mounts.bad(
         format!("a mount whose process has ended is still used by {users}"),
         "restart each of them: until then, it gets \"Transport endpoint is not connected\" there",
     ))
 }
 
-/// The mount namespace and the root directory of a process. Processes that agree in both see the same mounts, so one
-/// search of that long table serves them all.
-fn view_of(pid: u32) -> [Option<PathBuf>; 2] {
+/// The mount namespace and the root directory of a process. Processes that agree in both see the same table of mounts.
+fn mount_table_id(pid: u32) -> [Option<PathBuf>; 2] {
     [workloads::namespace_of(pid, "mnt"), std::fs::read_link(format!("/proc/{pid}/root")).ok()]
 }
 
+/// Finds the processes that still use a *replaced* mount: one that runs on after a lazy unmount, while a new mount has
+/// taken its path.
 fn on_replaced_mounts() -> Option<Finding> {
     let devices = replaced_devices();
     if devices.is_empty() {
@@ -61,6 +70,8 @@ fn on_replaced_mounts() -> Option<Finding> {
     ))
 }
 
+/// Finds the workloads that see the local directory under a mount instead of the mount, for example because they were
+/// started before the mount existed.
 fn on_local_directories() -> Option<Finding> {
     let devices: BTreeSet<_> = workloads::mounts_of(std::process::id()).iter().map(|mount| mount.device).collect();
     let is_user = |pid: &u32| devices.iter().any(|device| workloads::table_of(*pid).local_view(*device).is_some());
@@ -71,17 +82,17 @@ fn on_local_directories() -> Option<Finding> {
     ))
 }
 
-/// Finds the users of deleted volumes. A volume stays with its inode, even if a restore has given the path to another
-/// inode.
+/// Finds the workloads whose volume was deleted from the tree. A volume refers to an inode, not to a path. So it stays
+/// deleted even if a restore has created a new directory at the same path.
 fn on_deleted_volumes() -> Option<Finding> {
     let mounts_of_machine = workloads::mounts_of(std::process::id());
     let mut users = Vec::new();
     'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
-        // A mount that only repeats one of the machine is no volume.
+        // A workload may also see copies of the machine's own mounts. Those are not volumes.
         for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
             match probe::health(&volume.link) {
                 Health::Deleted => users.push(pid),
-                // During an outage, each further volume would take as long.
+                // The probe has timed out, as during an outage. Give up, because each further probe would time out too.
                 Health::Silent => break 'search,
                 _ => {}
             }
@@ -93,14 +104,19 @@ fn on_deleted_volumes() -> Option<Finding> {
     ))
 }
 
-/// A container with a volume in one of these mounts. A stopped container counts if it has a restart policy.
+/// The name of a container that has a volume in a mount at one of these mount points. A stopped container counts if it
+/// has a restart policy.
 pub fn container_using(points: &[PathBuf]) -> Option<String> {
-    let known = Engine::ALL.into_iter().filter_map(|engine| engine.containers().ok()?).flatten();
-    let mut wanted = known.filter(|container| container.runs() || container.has_restart_policy);
-    if let Some(user) = wanted.find(|container| points.iter().any(|point| container.has_source_in(point))) {
-        return Some(user.to_string());
+    // First ask the container engines that keelfs knows. Those that do not run or do not answer are skipped.
+    for engine in Engine::ALL {
+        let Ok(Some(containers)) = engine.containers() else { continue };
+        let mut active = containers.into_iter().filter(|container| container.runs() || container.has_restart_policy);
+        if let Some(user) = active.find(|container| points.iter().any(|point| container.has_source_in(point))) {
+            return Some(user.to_string());
+        }
     }
-    // Only the kernel shows the source of a named volume, and the containers of other engines.
+
+    // That misses named volumes, and the containers of other engines. The kernel's tables of mounts show those too.
     let mounts_of_machine = workloads::mounts_of(std::process::id());
     let has_volume = |pid: &u32| workloads::mounts_of(*pid).iter().any(|mount| !mount.mirrors(&mounts_of_machine));
     Workload::all().iter().filter_map(Workload::main_process).find(has_volume).and_then(name_of)

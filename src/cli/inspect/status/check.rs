@@ -1,8 +1,9 @@
 //! `keelfs status --check` and `--wait`: the verdict for monitoring systems, cron and scripts.
 //!
-//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict, or with `--news` only a verdict
-//! that differs from the last message. `--wait` repeats the check until all nodes are ready. A cluster that does not
-//! answer is a verdict too, and no error: monitoring needs a result most when everything hangs.
+//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict. With `--news FILE`, it prints
+//! only when the problems have changed since it last printed, and FILE keeps that history between runs. `--wait`
+//! repeats the check until all nodes are ready. A cluster that does not answer is a verdict too, and no error:
+//! monitoring needs a result most when everything hangs.
 
 use super::message::{self, ProblemText};
 use super::news::CheckHistory;
@@ -30,31 +31,34 @@ struct Verdict {
     problems: Vec<Problem>,
     /// The text of each problem, in the order of `problems`.
     #[serde(skip)]
-    items: Vec<ProblemText>,
+    texts: Vec<ProblemText>,
     /// What `--wait` waits for: all nodes are known to be ready, and have their mounts.
     #[serde(skip)]
     are_all_ready: bool,
 }
 
 impl Verdict {
-    /// Checks the cluster, within nine tenths of the timeout. The last tenth is left to the caller.
+    /// Checks the cluster. This takes at most nine tenths of the timeout, so that the caller still has time for the
+    /// file of `--news`.
     async fn of(args: &RemoteArgs) -> ExitResult<Verdict> {
-        // The requests end earlier still, because their errors say more than a timeout here.
+        // The requests get only eight tenths. So they fail first, and their errors say more than `late` below does.
         let shortened = RemoteArgs { timeout: args.timeout / 10 * 8, ..args.clone() };
-        let look = async {
-            // This looks up names and reads files, and both can hang.
-            let remote = spawn_blocking(move || find::cluster(&shortened)).await;
-            overview_with_mounts(&remote.context(|| "cannot find the cluster".into())??).await
+        let ask_cluster = async {
+            // Finding the cluster looks up names and reads files, and both can hang. So it gets its own thread.
+            let joined = spawn_blocking(move || find::cluster(&shortened)).await;
+            let remote = joined.context(|| "cannot find the cluster".into())??;
+            overview_with_mounts(&remote).await
         };
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
-        let (overview, _) = timeout(args.timeout / 10 * 9, look).await.unwrap_or(Err(late))?;
+        let (overview, _has_majority) = timeout(args.timeout / 10 * 9, ask_cluster).await.unwrap_or(Err(late))?;
 
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
+        // Some faults show only in a node's metrics. So a node that has not sent them is not known to be ready.
         let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
         let is_available = overview.state != ClusterHealth::Unavailable;
         Ok(Verdict {
             are_all_ready: has_all_metrics && is_available && overview.nodes.iter().all(is_ready),
-            items: overview.problems.iter().map(|problem| item(&overview, problem)).collect(),
+            texts: overview.problems.iter().map(|problem| text_of(&overview, problem)).collect(),
             state: overview.state,
             summary: overview.summary,
             problems: overview.problems,
@@ -66,24 +70,24 @@ impl Verdict {
         Verdict {
             state: ClusterHealth::Unavailable,
             summary: "unavailable; no answer from the cluster".into(),
-            items: vec![ProblemText { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
+            texts: vec![ProblemText { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
             problems: vec![problem],
             are_all_ready: false,
         }
     }
 
     fn print(&self, output: Output) -> ExitResult {
-        output.show(self, || message::complete(self.state, &self.summary, &Vec::from_iter(&self.items)))
+        output.show(self, || message::complete(self.state, &self.summary, &Vec::from_iter(&self.texts)))
     }
 
     /// Prints the short form for `--news`. `order` has the positions of the problems, the newest first.
     fn print_news(&self, order: &[usize], output: Output) -> ExitResult {
-        let items: Vec<&ProblemText> = order.iter().map(|position| &self.items[*position]).collect();
-        output.show(self, || message::short(self.state, &self.summary, &items))
+        let texts: Vec<&ProblemText> = order.iter().map(|position| &self.texts[*position]).collect();
+        output.show(self, || message::short(self.state, &self.summary, &texts))
     }
 }
 
-fn item(overview: &Overview, problem: &Problem) -> ProblemText {
+fn text_of(overview: &Overview, problem: &Problem) -> ProblemText {
     let what = match problem.node.and_then(|node| overview.report(node)) {
         Some(node) => format!("{}: {}", node.label(), problem.what),
         None => problem.what.clone(),
@@ -91,8 +95,9 @@ fn item(overview: &Overview, problem: &Problem) -> ProblemText {
     ProblemText { what, advice: problem.advice.clone() }
 }
 
-/// `--check`. Exits as monitoring plugins do: with 1 ([`Exit::Failed`]) for a warning, and with 2 ([`Exit::Usage`]) for
-/// anything worse. The errors have no message if the verdict is printed.
+/// `--check`. Monitoring systems expect the exit code 1 for a warning, and 2 for anything worse. [`Exit::Failed`] and
+/// [`Exit::Usage`] are used here only because they have these numbers. If the verdict is the reason for the exit code,
+/// the error has no message of its own.
 pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     match report(args, output).await {
         Ok(ClusterHealth::Healthy) => Ok(()),
@@ -122,6 +127,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
             return Err(why);
         }
     };
+    // The order comes first, because it needs the counts that `observe` clears when there is news.
     let order = history.newest_first(&verdict.problems);
     let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
@@ -130,6 +136,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
 
     let state = history.state;
     let saved = use_file(&file, deadline, move |file| history.save(file));
+    // If there was news, the verdict is printed already.
     if saved.is_err() && !has_news {
         verdict.print_news(&order, output)?;
     }
@@ -153,8 +160,8 @@ fn use_file<T: Send + 'static>(
 /// or an upgrade.
 pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitResult {
     let begun = Instant::now();
-    // Two checks in a row must succeed. A machine that shuts down announces that in two steps, and a single check could
-    // fall between them.
+    // Two checks in a row must succeed. A machine that shuts down announces first the end of its mounts, and then the
+    // end of its node. A single check could fall between the two announcements, and find that node ready.
     let mut were_all_ready = false;
     let mut has_told_why = false;
     loop {
@@ -171,7 +178,7 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
             return Err(ExitError::new(Exit::Unavailable, why));
         }
         if !verdict.are_all_ready && !has_told_why {
-            let lines: Vec<String> = verdict.items.iter().map(ProblemText::line).collect();
+            let lines: Vec<String> = verdict.texts.iter().map(ProblemText::line).collect();
             warn(&format!("waiting for all nodes to be ready:\n{}", lines.join("\n")));
             has_told_why = true;
         }

@@ -1,7 +1,8 @@
 //! The text of `keelfs status --check`.
 //!
-//! A phone shows only the beginning of a message, and Nagios only its first line. So the verdict and one problem come
-//! first, and the figures of the summary last:
+//! A phone shows only the beginning of a message, and the monitoring system Nagios only its first line. So the
+//! *verdict*, such as "needs attention", and one problem come first. The *summary*, which repeats the verdict and adds
+//! the figures of the cluster, comes last:
 //!
 //! ```text
 //! needs attention; node 3 (keel3): connection refused; start its machine, or run `keelfs doctor` there
@@ -12,12 +13,15 @@
 use crate::monitor::health::ClusterHealth;
 use crate::text::printable;
 
-/// The longest message of `--news`. The push service ntfy turns a message of more than 4,096 bytes into an attachment,
-/// and the script that sends the message may add an error to it.
+/// The longest message of `--news`, the flag for messages that a script forwards to the cluster's owner. The push
+/// service ntfy turns a message of more than 4,096 bytes into an attachment, and the script may add an error to it.
 pub const NEWS_BYTES_MAX: usize = 3500;
-/// In such a message, the summary and the description of each problem are cut to this length, because they may list
-/// names. Advice is never cut, because half a command may mean something else: very long advice is replaced.
+/// In a message of `--news`, the summary and the description of each problem are cut to this length, because they may
+/// list many names.
 const PART_BYTES_MAX: usize = 700;
+/// Advice is never cut, because half a command may mean something else. Advice longer than this is replaced by
+/// [`SEE_STATUS`].
+const ADVICE_BYTES_MAX: usize = 2 * PART_BYTES_MAX;
 const SEE_STATUS: &str = "see `keelfs status`";
 
 /// The text of a problem.
@@ -34,29 +38,29 @@ impl ProblemText {
 
     fn short_line(&self) -> String {
         let advice = escaped(&self.advice);
-        let advice = if advice.len() <= 2 * PART_BYTES_MAX { &advice } else { SEE_STATUS };
+        let advice = if advice.len() <= ADVICE_BYTES_MAX { &advice } else { SEE_STATUS };
         format!("{}; {advice}", cut(escaped(&self.what)))
     }
 }
 
-/// The message with all items in full.
-pub fn complete(state: ClusterHealth, summary: &str, items: &[&ProblemText]) -> String {
-    let lines = items.iter().map(|item| item.line()).collect();
+/// The message with all problems in full.
+pub fn complete(state: ClusterHealth, summary: &str, problems: &[&ProblemText]) -> String {
+    let lines = problems.iter().map(|problem| problem.line()).collect();
     compose(state, escaped(summary), lines)
 }
 
-/// The message in at most [`NEWS_BYTES_MAX`] bytes, with as many of the first items as fit.
-pub fn short(state: ClusterHealth, summary: &str, items: &[&ProblemText]) -> String {
-    // Space for the verdict, and for the line that counts the other items.
+/// The message in at most [`NEWS_BYTES_MAX`] bytes, with as many of the first problems as fit.
+pub fn short(state: ClusterHealth, summary: &str, problems: &[&ProblemText]) -> String {
+    // Space for the verdict, and for the line that counts the problems that do not fit.
     const FRAME_BYTES: usize = 100;
     let summary = cut(escaped(summary));
     let mut bytes = FRAME_BYTES + summary.len();
     let mut lines = Vec::new();
-    for item in items {
-        let line = item.short_line();
+    for problem in problems {
+        let line = problem.short_line();
         bytes += line.len() + 1;
         if bytes > NEWS_BYTES_MAX {
-            lines.push(format!("{} more: {SEE_STATUS}", items.len() - lines.len()));
+            lines.push(format!("{} more: {SEE_STATUS}", problems.len() - lines.len()));
             break;
         }
         lines.push(line);
@@ -64,6 +68,8 @@ pub fn short(state: ClusterHealth, summary: &str, items: &[&ProblemText]) -> Str
     compose(state, summary, lines)
 }
 
+/// Joins the summary and the lines of the problems. The problems of a healthy cluster are only notices, so there the
+/// summary comes first.
 fn compose(state: ClusterHealth, summary: String, lines: Vec<String>) -> String {
     let problems = lines.join("\n");
     match state {
@@ -73,7 +79,8 @@ fn compose(state: ClusterHealth, summary: String, lines: Vec<String>) -> String 
     }
 }
 
-/// Nagios takes what follows a `|` for performance data, and the names of files and machines may contain one.
+/// Escapes unprintable characters and `|`. Nagios takes what follows a `|` for performance data, and the names of files
+/// and machines may contain one.
 fn escaped(text: &str) -> String {
     printable(text.as_bytes()).replace('|', r"\x7c")
 }

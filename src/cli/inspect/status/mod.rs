@@ -1,8 +1,8 @@
 //! `keelfs status`: a table of the nodes, followed by the problems of the cluster. `keelfs cluster` prints the same
 //! table.
 //!
-//! The plain subcommand fails only if there is no majority. [`check`] has `--check` and `--wait`, [`message`] has their
-//! text, and [`news`] decides when `--check --news` prints.
+//! Without flags, the subcommand fails only if there is no majority. The flags `--check` and `--wait` are handled in
+//! [`check`], and their text is composed in [`message`]. [`news`] decides when `--check --news` prints.
 
 mod check;
 mod message;
@@ -52,6 +52,10 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
     }
     let scrubbed = report.scrub_ended_seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
     let hash = report.state_hash.as_ref().map(|hash| hash.chars().take(12).collect::<String>());
+    let mount = match &report.mount_failure {
+        Some(_) => "missing".into(),
+        None => or_dash(report.mount.as_ref().map(|path| path.display())),
+    };
     [
         report.id.to_string(),
         report.host.clone(),
@@ -63,13 +67,9 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
         or_dash(report.lag),
         or_dash(report.incarnation),
         or_dash(hash),
-        or_dash(report.storage_full.filter(|full| *full).map(|_| "full")),
-        or_dash(report.version.as_ref().filter(|_| with_version)),
-        if report.mount_failure.is_some() {
-            "missing".into()
-        } else {
-            or_dash(report.mount.as_ref().map(|path| path.display()))
-        },
+        if report.storage_full == Some(true) { "full".into() } else { "-".into() },
+        if with_version { or_dash(report.version.as_ref()) } else { "-".into() },
+        mount,
         or_dash(scrubbed.map(humantime::format_rfc3339_seconds)),
         or_dash(report.free_bytes.map(size)),
     ]
@@ -93,14 +93,14 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 
     for problem in &overview.problems {
         match problem.severity {
-            // The error below reports that.
+            // Without a majority, the subcommand fails below, and its error replaces the critical problems.
             Severity::Critical if !has_majority => {}
             Severity::Critical | Severity::Warning => warn(&overview.describe(problem)),
             // A notice goes to standard output, because cron mails whatever a health probe writes to standard error.
             Severity::Notice => output.print_text(&overview.describe(problem))?,
         }
     }
-    // A trial cluster has its own command to start nodes again.
+    // If nodes are down in a trial cluster, one that `keelfs cluster` runs on this machine, tell how to start them.
     if !reports.iter().all(NodeReport::responds)
         && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
         && let Some(advice) = restart_advice(&trial, &reports)
@@ -111,21 +111,25 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
         return Err(no_majority(&reports));
     }
 
-    show_awaited(&remote, output).await?;
-    for (node, progress) in reports.iter().filter_map(|report| Some((report.label(), report.progress()?))) {
-        output.print_text(&format!("{node} is {progress}"))?;
+    show_awaited_delegations(&remote, output).await?;
+    for report in &reports {
+        // A node that is catching up tells how far it has come.
+        if let Some(progress) = report.progress() {
+            output.print_text(&format!("{} is {progress}", report.label()))?;
+        }
     }
     for report in &reports {
-        if let Some(burden) = report.witness.as_ref().and_then(WitnessReport::burden) {
-            output.print_text(&format!("{} is a witness, and {burden}", report.label()))?;
+        // A witness tells how much data it keeps for data nodes that are away.
+        if let Some(kept_data) = report.witness.as_ref().and_then(WitnessReport::burden) {
+            output.print_text(&format!("{} is a witness, and {kept_data}", report.label()))?;
         }
     }
     output.print_text(&overview.summary)
 }
 
-/// Prints the delegations for which other clients wait. A program that waits for a dead holder gets only an error
-/// number, so this is where its user learns the reason.
-async fn show_awaited(remote: &Remote, output: Output) -> ExitResult {
+/// Prints the delegations for which other clients wait. If a mount dies while it holds a delegation, programs on other
+/// mounts wait for those files, and get at most an error number. This output tells their user the reason.
+async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult {
     let Ok(tree) = remote.tree().await else { return Ok(()) };
     for delegation in tree.delegations().await.unwrap_or_default() {
         if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {
@@ -139,8 +143,8 @@ async fn show_awaited(remote: &Remote, output: Output) -> ExitResult {
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {
-    // A node with a revoked certificate still answers its own machine. The other nodes have their majority, so the
-    // usual advice would be wrong.
+    // If this machine's certificate is revoked, its own node still answers, but the other nodes refuse it. They may
+    // well have a majority, so the usual advice to recover the cluster would be wrong.
     if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
         return ExitError::new(Exit::Unavailable, format!("no majority accepts this machine: {why}"));
     }

@@ -3,6 +3,17 @@
 //! cron runs a check each minute, and mails what it prints. A check has *news* if the problems have differed from the
 //! last message for several checks. So a reboot causes no message, a dead node causes one, and the node's return causes
 //! another. Checks are counted instead of minutes, because a wrong clock must not silence them.
+//!
+//! Each check is a new process, so FILE keeps the counts. Here a difference is news when its count reaches 4:
+//!
+//! ```text
+//! check            1     2     3     4        5     6     7     8     9
+//! node 3           down  down  down  down     down  up    up    up    up
+//! count            1     2     3     4        0     1     2     3     4
+//! message                            "down"                           "healthy"
+//! ```
+//!
+//! A *notice* is a problem of the lowest severity. It is not counted, and so never causes a message.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::monitor::health::{ClusterHealth, Problem, Severity};
@@ -14,16 +25,18 @@ use std::path::Path;
 
 /// A message can get lost, so it is repeated after so many checks: daily, with one check a minute.
 const REMINDER_CHECKS: u32 = 24 * 60;
+/// A larger file is taken for some other file that the user has named by mistake.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What the file of `--news` remembers of the earlier checks. It is stored as JSON, so a new field needs a default.
 #[derive(Default, Serialize, Deserialize)]
 pub struct CheckHistory {
-    /// The verdict of the last message.
+    /// The health of the cluster according to the last message.
     pub state: ClusterHealth,
-    /// The problems of the last message, each by its [key](keys).
+    /// The problems of the last message, each by the [key](keys) that identifies it from one check to the next.
     told: BTreeSet<String>,
-    /// For how many checks each problem has been new, or gone.
+    /// A count for each *difference* from the last message, by the problem's key. A problem that is not in `told` is
+    /// *new*, and counts the checks that have found it. A problem in `told` counts the checks that have not found it.
     differences: BTreeMap<String, u32>,
     /// The number of checks since the last message.
     silent_checks: u32,
@@ -47,32 +60,34 @@ impl CheckHistory {
         fs::write(file, serde_json::to_vec(self).context(action)?).context(action)
     }
 
-    /// The positions of these problems: first those that the last message did not have, then the others, then the
-    /// notices. Among equally severe new problems, the one that most checks have seen has caused the message.
+    /// The order in which a message shows these problems, as positions in the slice. New problems come before all
+    /// others, and each of the two groups is sorted by severity. Among equally severe new problems, the one with the
+    /// highest count comes first, because that one has caused the message.
     pub fn newest_first(&self, problems: &[Problem]) -> Vec<usize> {
         let keys = keys(problems);
         let mut positions: Vec<usize> = (0..problems.len()).collect();
         positions.sort_by_key(|position| {
-            let new_key = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
-            let is_old = new_key.is_none();
-            let checks = new_key.and_then(|key| self.differences.get(key).copied());
-            (is_old, problems[*position].severity, Reverse(checks))
+            let key_if_new = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
+            let is_told_or_notice = key_if_new.is_none();
+            let count = key_if_new.and_then(|key| self.differences.get(key).copied());
+            (is_told_or_notice, problems[*position].severity, Reverse(count))
         });
         positions
     }
 
-    /// Count one check. Returns whether its result must be told: a problem has been new or gone for `checks_min`
-    /// checks, or a reminder is due.
+    /// Counts one check, which has found these problems. Returns whether the caller must print a message: the count of
+    /// a difference has reached `checks_min`, or a reminder is due. That message then counts as the last one.
     pub fn observe(&mut self, state: ClusterHealth, problems: &[Problem], checks_min: u32) -> bool {
         let present: BTreeSet<String> = keys(problems).into_iter().flatten().collect();
-        self.take_back_counts(&present);
+        self.lower_unconfirmed_counts(&present);
         for key in present.symmetric_difference(&self.told) {
             *self.differences.entry(key.clone()).or_default() += 1;
         }
 
         self.silent_checks = self.silent_checks.saturating_add(1);
-        let is_reminder = !self.told.is_disjoint(&present) && self.silent_checks >= REMINDER_CHECKS;
-        let has_news = is_reminder || self.differences.values().any(|checks| *checks >= checks_min);
+        let has_lasting_problem = !self.told.is_disjoint(&present);
+        let is_reminder_due = has_lasting_problem && self.silent_checks >= REMINDER_CHECKS;
+        let has_news = is_reminder_due || self.differences.values().any(|checks| *checks >= checks_min);
         if has_news {
             *self = CheckHistory { state, told: present, ..CheckHistory::default() };
         }
@@ -81,18 +96,20 @@ impl CheckHistory {
 
     /// Lowers the counts of the differences that this check does not confirm. `present` has the keys of its problems.
     ///
-    /// A problem that comes and goes, as in a crash loop, must be told once. So a check without a new problem takes
-    /// back only one of its counts, but a check with a problem that was told takes back all counts of that problem's
-    /// absence.
-    fn take_back_counts(&mut self, present: &BTreeSet<String>) {
+    /// A problem may come and go, as when a node crashes again and again. The owner must get one message about that:
+    /// neither none, nor one for each crash. So the count of a new problem falls slowly, and the count of a problem's
+    /// absence starts over whenever the problem is back.
+    fn lower_unconfirmed_counts(&mut self, present: &BTreeSet<String>) {
         let nodes_with_new_problem: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
         for (key, checks) in &mut self.differences {
             if self.told.contains(key) {
+                // The count is that of the problem's absence, which ends if the problem is back.
                 if present.contains(key) {
                     *checks = 0;
                 }
             } else if !nodes_with_new_problem.contains(&node_of(key)) {
-                // A node that only changes from one new problem to another has not recovered, and keeps its counts.
+                // The count is that of a new problem. It falls only if the problem's node has no new problem at all,
+                // because a node that alternates between two problems has not recovered.
                 *checks = checks.saturating_sub(1);
             }
         }
@@ -100,9 +117,11 @@ impl CheckHistory {
     }
 }
 
-/// The key by which each problem is recognized in the next check; `None` for a notice. A key is `NAME NODE NUMBER`,
-/// where the number tells apart problems with the same name and node. The texts would not do, because their figures
-/// change.
+/// The key by which each problem is recognized in the next check; `None` for a notice. A problem's text cannot serve as
+/// its key, because the figures in it change.
+///
+/// A key is `NAME NODE NUMBER`, as in `node-down 3 1`. NODE is 0 for a problem that concerns no single node. NUMBER
+/// tells apart problems with the same name and node.
 fn keys(problems: &[Problem]) -> Vec<Option<String>> {
     let mut counts = BTreeMap::new();
     let mut keys = Vec::new();
@@ -118,6 +137,7 @@ fn keys(problems: &[Problem]) -> Vec<Option<String>> {
     keys
 }
 
+/// The part NODE of a key.
 fn node_of(key: &str) -> Option<&str> {
     key.split(' ').nth(1)
 }

@@ -1,8 +1,8 @@
 //! `keelfs top`: the state of all nodes and mounts, live. It shows the same as the status page.
 //!
-//! A task samples the cluster at each interval, and sends an [`Overview`], or `None` if no node responds. On a
-//! terminal, each sample redraws the screen. Without a terminal, one report is printed, as for a mail. With `--json`,
-//! each sample is one line.
+//! A task samples the cluster at each interval, and sends each [`Sample`] to the code that prints it. On a terminal,
+//! each sample redraws the screen. Without a terminal, one report is printed, as for a mail. With `--json`, each sample
+//! is one line.
 
 mod screen;
 
@@ -23,10 +23,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
-/// A single report compares two samples that are so far apart.
+/// Without a terminal, the one report gives the rates between two samples. This is the time between those samples.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A shorter interval would show the work of `top` itself.
+/// The shortest time between samples. With a shorter interval, the rates would show the work of `top` itself.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
+
+/// The state of the cluster at one moment. `None`: no node responds.
+type Sample = Option<Overview>;
 
 /// `keelfs top`
 pub async fn top(args: TopArgs, output: Output) -> ExitResult {
@@ -35,26 +38,26 @@ pub async fn top(args: TopArgs, output: Output) -> ExitResult {
     let watch = Watch::new(remote.client().clone()).with_paths(args.paths);
     let is_terminal = stdout().is_terminal();
     let interval = if is_terminal || output.json { args.interval.max(INTERVAL_MIN) } else { SINGLE_INTERVAL };
-    let overviews = start_sampling(watch, interval);
+    let samples = start_sampling(watch, interval);
     if output.json {
-        print_json(overviews).await
+        print_json(samples).await
     } else if is_terminal {
-        show(overviews).await
+        show_live(samples).await
     } else {
-        print_once(overviews).await
+        print_once(samples).await
     }
 }
 
 /// Starts the task that takes the samples. A sample may take seconds when nodes hang, and the terminal must respond
-/// meanwhile.
-fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Option<Overview>> {
+/// meanwhile. The task runs until the receiver is dropped.
+fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Sample> {
     let (sender, receiver) = channel(1);
     tokio::spawn(async move {
         loop {
-            // The interval includes the time of the sample.
+            // The timer starts before the sample, so that a slow sample does not lengthen the interval.
             let pause = sleep(interval);
-            let overview = watch.sample().await;
-            let sent = sender.send(overview).await;
+            let sample = watch.sample().await;
+            let sent = sender.send(sample).await;
             if sent.is_err() {
                 return;
             }
@@ -64,9 +67,10 @@ fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Option<Overv
     receiver
 }
 
-async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
-    while let Some(overview) = overviews.recv().await {
-        let mut line = serde_json::to_vec(&overview).context(|| "cannot write the result as JSON".into())?;
+/// Prints each sample as a line of JSON, until the reader of standard output closes its pipe.
+async fn print_json(mut samples: Receiver<Sample>) -> ExitResult {
+    while let Some(sample) = samples.recv().await {
+        let mut line = serde_json::to_vec(&sample).context(|| "cannot write the result as JSON".into())?;
         line.push(b'\n');
         let has_reader = raw(&line)?;
         if !has_reader {
@@ -76,16 +80,18 @@ async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     Ok(())
 }
 
-async fn print_once(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
-    // Skip the first sample: rates need two.
-    overviews.recv().await;
-    let overview = overviews.recv().await.flatten();
-    let overview = overview.ok_or_else(|| ExitError::new(Exit::Unavailable, "no node responds"))?;
+async fn print_once(mut samples: Receiver<Sample>) -> ExitResult {
+    // Skip the first sample. It has no rates, because a rate is the difference between two samples.
+    next_sample(&mut samples).await;
+    let Some(overview) = next_sample(&mut samples).await else {
+        return Err(ExitError::new(Exit::Unavailable, "no node responds"));
+    };
     let text: String = report(&overview).into_iter().map(|line| line.text + "\n").collect();
     raw(text.as_bytes()).map(drop)
 }
 
-async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
+/// Redraws the terminal after each sample and each change of its size, until the user quits or a signal arrives.
+async fn show_live(mut samples: Receiver<Sample>) -> ExitResult {
     let mut signals = Signals::listen()?;
     let mut resized = signal(SignalKind::window_change()).context(|| "cannot listen for signals".into())?;
     let mut screen = Screen::open()?;
@@ -93,17 +99,23 @@ async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     loop {
         screen.draw(&lines)?;
         tokio::select! {
-            overview = overviews.recv() => match overview.flatten() {
+            sample = next_sample(&mut samples) => match sample {
                 Some(overview) => lines = report(&overview),
                 None => lines = vec![ScreenLine::plain("no node responds")],
             },
             _ = resized.recv() => {}
-            () = screen.quit() => return Ok(()),
+            () = screen.wait_for_quit_key() => return Ok(()),
             () = signals.next() => return Ok(()),
         }
     }
 }
 
+/// Waits for the next sample. If the sampling task has ended, the result is the same as if no node had responded.
+async fn next_sample(samples: &mut Receiver<Sample>) -> Sample {
+    samples.recv().await?
+}
+
+/// The lines that show one sample: the summary, the totals, the tables, and the problems.
 fn report(overview: &Overview) -> Vec<ScreenLine> {
     let colour = match overview.state {
         ClusterHealth::Healthy => Colour::Good,
@@ -115,11 +127,12 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
         ScreenLine::plain(totals(overview)),
         ScreenLine::plain(""),
     ];
+    // The overview has paths only with `--paths`. Their table then replaces the tables of nodes and clients.
     let tables = match &overview.paths {
         Some(paths) if paths.is_empty() => "no changes are known: there are none, or the certificate is scoped".into(),
         Some(paths) => table_of_paths(paths),
-        None if overview.clients.is_empty() => table(overview),
-        None => format!("{}\n\n{}", table(overview), table_of_clients(&overview.clients)),
+        None if overview.clients.is_empty() => table_of_nodes(overview),
+        None => format!("{}\n\n{}", table_of_nodes(overview), table_of_clients(&overview.clients)),
     };
     lines.extend(tables.lines().map(ScreenLine::plain));
     if !overview.problems.is_empty() {
@@ -131,9 +144,15 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
 
 /// One line about the whole cluster: how much the nodes do, and what they store.
 fn totals(Overview { rates, storage, .. }: &Overview) -> String {
-    let rates = rates.map(|rates| [rate_text("changes", rates.changes), rate_text("reads", rates.reads)]);
-    let stored = storage.files.zip(storage.file_bytes).map(|(files, bytes)| format!("{files} files, {}", size(bytes)));
-    rates.into_iter().flatten().chain(stored).collect::<Vec<_>>().join("; ")
+    let mut parts = Vec::new();
+    if let Some(rates) = rates {
+        parts.push(rate_text("changes", rates.changes));
+        parts.push(rate_text("reads", rates.reads));
+    }
+    if let (Some(files), Some(bytes)) = (storage.files, storage.file_bytes) {
+        parts.push(format!("{files} files, {}", size(bytes)));
+    }
+    parts.join("; ")
 }
 
 fn rate_text(what: &str, rate: Rate) -> String {
@@ -162,12 +181,12 @@ fn path_row(PathReport { path, machine, purpose, rates }: &PathReport) -> [Strin
     [changes, bytes, machine.clone(), purpose.clone(), path.clone().unwrap_or("(files without a name)".into())]
 }
 
-fn table(Overview { nodes, .. }: &Overview) -> String {
+fn table_of_nodes(Overview { nodes, .. }: &Overview) -> String {
     let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S", "BYTES/S"];
-    columns(heads, nodes.iter().map(row).collect())
+    columns(heads, nodes.iter().map(node_row).collect())
 }
 
-fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
+fn node_row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     let rate = |rate: Option<Rate>| or_dash(rate.map(|rate| format!("{:.0}", rate.per_second)));
     let free = match report.storage_full {
         Some(true) => Some("full".into()),

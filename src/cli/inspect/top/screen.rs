@@ -43,8 +43,9 @@ impl ScreenLine {
 
 /// The terminal, set up to be drawn on and to deliver single keys.
 pub struct Screen {
-    /// The terminal's settings, to be restored. `None`: standard input is no terminal, so there are no keys.
-    before: Option<Termios>,
+    /// The terminal's settings before `keelfs top` changed them. `None`: standard input is not a terminal, so nothing
+    /// was changed, and no keys are read.
+    original_settings: Option<Termios>,
     /// The keys that the user presses.
     keys: Receiver<u8>,
     is_coloured: bool,
@@ -52,23 +53,26 @@ pub struct Screen {
 
 impl Screen {
     pub fn open() -> ExitResult<Screen> {
-        let before = tcgetattr(stdin()).ok();
-        if let Some(before) = &before {
-            let mut single_keys = before.clone();
-            single_keys.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
-            // Ctrl-Z would leave the shell with this screen. 0 means that no key suspends.
-            single_keys.special_codes[SpecialCodeIndex::VSUSP] = 0;
-            tcsetattr(stdin(), OptionalActions::Now, &single_keys).context(|| "cannot set up the terminal".into())?;
+        let original_settings = tcgetattr(stdin()).ok();
+        if let Some(original) = &original_settings {
+            // Deliver each key at once instead of whole lines, and do not echo it.
+            let mut settings = original.clone();
+            settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
+            // Ctrl-Z would return to the shell without restoring the terminal. The code 0 disables that key.
+            settings.special_codes[SpecialCodeIndex::VSUSP] = 0;
+            tcsetattr(stdin(), OptionalActions::Now, &settings).context(|| "cannot set up the terminal".into())?;
         }
-        let keys = if before.is_some() { read_keys() } else { no_keys() };
-        let is_coloured = std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-        let screen = Screen { before, keys, is_coloured };
+        let keys = if original_settings.is_some() { read_keys() } else { no_keys() };
+        let is_coloured = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+
+        // The `Screen` exists before the write, so that it restores the terminal if the write fails.
+        let screen = Screen { original_settings, keys, is_coloured };
         raw(OPEN.as_bytes())?;
         Ok(screen)
     }
 
-    /// Wait until the user wants to quit.
-    pub async fn quit(&mut self) {
+    /// Waits until the user presses `q`. If no more keys can be read, this waits forever.
+    pub async fn wait_for_quit_key(&mut self) {
         loop {
             match self.keys.recv().await {
                 Some(b'q' | b'Q') => return,
@@ -78,8 +82,9 @@ impl Screen {
         }
     }
 
-    /// Fill the screen. What does not fit is cut at the end.
+    /// Replaces the screen's content by these lines. Long lines are wrapped, and rows beyond the bottom are left out.
     pub fn draw(&self, lines: &[ScreenLine]) -> ExitResult {
+        // A terminal that does not know its size reports 0. Assume the traditional 80 by 24 then.
         let size = tcgetwinsize(stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
         raw(frame(lines, columns, rows, self.is_coloured).as_bytes()).map(drop)
@@ -89,8 +94,8 @@ impl Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         let _ = raw(CLOSE.as_bytes());
-        if let Some(before) = &self.before {
-            let _ = tcsetattr(stdin(), OptionalActions::Now, before);
+        if let Some(original) = &self.original_settings {
+            let _ = tcsetattr(stdin(), OptionalActions::Now, original);
         }
     }
 }
@@ -120,16 +125,16 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
     let wrapped = lines.iter().flat_map(|line| wrap(&line.text, columns).into_iter().map(|text| (text, line.colour)));
     let mut frame = String::from(HOME);
     for (row, (text, colour)) in wrapped.take(rows).enumerate() {
-        let code = match colour {
+        let set_colour = match colour {
             _ if !is_coloured => "",
             Colour::Plain => "",
             Colour::Good => "\x1b[32m",
             Colour::Warning => "\x1b[33m",
             Colour::Bad => "\x1b[31m",
         };
-        let end = if code.is_empty() { "" } else { "\x1b[0m" };
+        let reset_colour = if set_colour.is_empty() { "" } else { "\x1b[0m" };
         let break_before = if row > 0 { "\r\n" } else { "" };
-        frame += &format!("{break_before}{code}{text}{end}{CLEAR_REST_OF_ROW}");
+        frame += &format!("{break_before}{set_colour}{text}{reset_colour}{CLEAR_REST_OF_ROW}");
     }
     frame += CLEAR_REST_OF_SCREEN;
 
@@ -148,7 +153,8 @@ fn wrap(text: &str, columns: usize) -> Vec<String> {
     let indent = if columns > 20 { "  " } else { "" };
     while rest.len() > columns {
         let last_space = rest[..=columns].iter().rposition(|character| *character == ' ');
-        // The space at which a line breaks is dropped. A break within the indent would make no progress.
+        // Break at the last space that fits, and drop that space. But a space of the indent does not count: breaking
+        // there would not shorten the rest, and this loop would never end.
         let (row_end, next_start) = match last_space {
             Some(space) if space > indent.len() => (space, space + 1),
             _ => (columns, columns),
