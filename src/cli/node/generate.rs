@@ -1,5 +1,5 @@
-//! `keelfs generate DIR`: the files of the package that follow from the command line: man pages, shell completions, and
-//! the default settings. They have the same source as `--help`, and so cannot differ from it.
+//! `keelfs generate DIR`: writes the man pages, the shell completions and the default settings for the keelfs package.
+//! All are generated from the definition of the command line, as `--help` is, and so cannot differ from `--help`.
 
 use crate::cli::args::CommandLine;
 use crate::cli::config;
@@ -20,13 +20,14 @@ pub fn generate(dir: &Path) -> ExitResult {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
 
-    let mut settings = dir.join("keelfs.toml");
+    let mut settings_file = dir.join("keelfs.toml");
     let template = config::template();
-    if std::fs::read(&settings).is_ok_and(|old| old != template.as_bytes()) {
-        warn(&format!("{} has other settings, and stays: the default ones are in keelfs.toml.new", settings.display()));
-        settings.add_extension("new");
+    if std::fs::read(&settings_file).is_ok_and(|old| old != template.as_bytes()) {
+        let shown = settings_file.display();
+        warn(&format!("{shown} has other settings, and stays: the default ones are in keelfs.toml.new"));
+        settings_file.add_extension("new");
     }
-    std::fs::write(settings, template).context(what)?;
+    std::fs::write(settings_file, template).context(what)?;
 
     let mut command = CommandLine::command().disable_help_subcommand(true);
     command.build();
@@ -54,15 +55,17 @@ fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     std::fs::write(dir.join(man.get_filename()), page)
 }
 
-/// Formats the text after the options. Its indented lines are commands or tables, and keep their form: in roff, `.nf`
-/// stops the filling of lines, and `.fi` resumes it.
+/// Formats the text that `--help` shows after the options. Its indented lines are commands or tables, and must keep
+/// their line breaks. In roff, the language of man pages, `.nf` stops the joining of lines, `.fi` resumes it, and `.PP`
+/// begins a paragraph.
 fn notes_section(notes: &str) -> Roff {
     let mut page = Roff::new();
     page.control("SH", ["NOTES"]);
     let mut is_verbatim = false;
     for line in notes.lines() {
-        if line.starts_with(' ') != is_verbatim {
-            is_verbatim = !is_verbatim;
+        let is_indented = line.starts_with(' ');
+        if is_indented != is_verbatim {
+            is_verbatim = is_indented;
             page.control(if is_verbatim { "nf" } else { "fi" }, []);
         }
         match line {

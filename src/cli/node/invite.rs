@@ -1,7 +1,8 @@
 //! `keelfs invite`: prints an invitation for one more machine, and lists and revokes the certificates of the cluster.
 //!
 //! An invitation contains a new certificate, which the cluster's CA signs. So creating and revoking need the CA's
-//! directory. `--list` does not, because the nodes keep the ledger.
+//! directory. `--list` does not, because the nodes keep the *ledger*: the record of which certificates were issued,
+//! used and revoked.
 
 use super::keys::scope;
 use crate::cli::args::{InviteArgs, RemoteArgs};
@@ -45,9 +46,11 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let remote = find::cluster(&args.remote)?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
-    // The new machine gets the important mount options of this machine.
+    // The invitation passes on those mount options of this machine on which all machines should agree, such as
+    // `write-behind`. They are the ones that a mount without any options would lack.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
-        invitation.options = mount_options::lacking("", &settings.options.join(",")).join(",");
+        let no_options = "";
+        invitation.options = mount_options::lacking(no_options, &settings.options.join(",")).join(",");
     }
     let invitation = invitation.encode();
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
@@ -56,6 +59,7 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
 async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, output: Output) -> ExitResult {
     let Revocation { list, count, refusing, has_old_nodes } = revoke(authority, name, find::cluster(remote)).await?;
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count, "nodes": refusing }), || {
+        // Nodes of earlier releases do not take the list of revoked certificates, so the user must install it there.
         if has_old_nodes {
             format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
         } else {
@@ -72,16 +76,18 @@ struct CertificateRow {
     path: String,
     read_only: bool,
     revoked: bool,
-    /// In the form of RFC 3339.
+    /// When the certificate was issued, in the form of RFC 3339 like `expires`.
     invited: String,
     expires: String,
-    /// `None`: no use is known, but one may have gone unrecorded.
+    /// Whether the certificate was ever used. `None`: no use is known, but nodes of earlier releases record none.
     used: Option<bool>,
     /// The nodes that have run with this certificate.
     nodes: Vec<String>,
 }
 
 async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) -> ExitResult {
+    // The registry has the ledger, and the nodes that were asked for it. If the cluster cannot be asked, the CA's own
+    // copy of the ledger is shown.
     let of_cluster = async { Registry::of_cluster(&find::cluster(remote)?, authority).await };
     let registry = match of_cluster.await {
         Err(why) if authority.exists() => {
@@ -112,7 +118,8 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
 impl CertificateRow {
     fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> CertificateRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
-        let nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
+        let uses_by_nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
+        let node_addresses = uses_by_nodes.filter_map(|(_, address)| address.parse::<NodeAddress>().ok());
         let is_used = ledger.is_used(&holder.serial);
         CertificateRow {
             name: invitation.name.clone(),
@@ -120,10 +127,12 @@ impl CertificateRow {
             path: holder.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),
             read_only: holder.limit.as_ref().is_some_and(|limit| limit.read_only),
             revoked: ledger.is_revoked(&holder.serial),
+            // All certificates are valid for the same time, so the expiry tells when this one was issued.
             invited: time(*expires - CERTIFICATE_TIME),
             expires: time(*expires),
+            // `is_tracked`: the nodes have recorded all uses since the certificate was issued.
             used: if is_used || invitation.is_tracked { Some(is_used) } else { None },
-            nodes: nodes.filter_map(|(_, node)| node.parse().ok()).map(|node: NodeAddress| node.short()).collect(),
+            nodes: node_addresses.map(|address| address.short()).collect(),
         }
     }
 
@@ -139,6 +148,7 @@ impl CertificateRow {
             Some(true) if self.nodes.is_empty() => "yes".into(),
             Some(true) => format!("by {}", self.nodes.join(", ")),
         };
+        // In RFC 3339, a `T` separates the date from the time of day.
         let date = |time: &str| time.split('T').next().unwrap_or_default().into();
         let text = |text: &str| for_stdout(text.as_bytes());
         [

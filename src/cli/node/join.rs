@@ -23,7 +23,7 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
         (TargetRole::Voter, "it becomes a voter when it has caught up")
     };
     let id = match as_node {
-        // `keelfs member add` has already made this node a member.
+        // With `--as`, `keelfs member add` has already made this node a member. Only its data directory is missing.
         Some(node) => {
             init_reserved(&remote, &local.data, node).await?;
             node
@@ -33,7 +33,8 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
                 Some(address) => address,
                 None => local.address()?,
             };
-            check_new_address(&remote, &node_address, None).await?;
+            let replaced_node = None;
+            check_new_address(&remote, &node_address, replaced_node).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
             new_node(&remote, &local.data, new.name, &node_address, role, &format!("join as {node_address}")).await?
         }
@@ -47,6 +48,7 @@ pub async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output:
     let data = &local.data;
     let start = local.start_command();
     let shown = data.display();
+    // If the cluster uses TLS and no settings name a certificate, the command to start the node needs the flag.
     let keys = if remote.has_keys() && local.needs_tls_flag() { " --tls DIR (of its own certificate)" } else { "" };
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
         format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {outlook}")

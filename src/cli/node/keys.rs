@@ -58,14 +58,14 @@ fn issue_certificate(args: &IssueArgs, role: Role, scope: Option<Limit>, output:
 
     let shown = shell_word(dir);
     let days = CERTIFICATE_TIME.as_secs() / 86_400;
-    let then = match role {
+    let next_command = match role {
         Role::Node => format!("keelfs serve --tls {shown} …"),
         Role::Client => format!("keelfs mount --tls {shown} …"),
     };
     output.show(&json!({ "keys": dir.to_string_lossy(), "name": name, "role": role.to_string(), "days": days }), || {
         format!(
             "{shown} contains the certificate of a {role}, named {name} and valid for ten years. Copy it there over a \
-             secure connection, then: {then}"
+             secure connection, then: {next_command}"
         )
     })
 }
@@ -77,7 +77,8 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
         Ok(certificate) => certificate,
         Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke it")),
     };
-    // Tell the nodes only of certificates from this machine's CA. Any other CA may belong to another cluster.
+    // Tell the nodes of this machine's cluster too, but only if the certificate is from the CA that `keelfs setup` has
+    // made on this machine. Any other CA may belong to another cluster.
     if !is_same(authority, Path::new(AUTHORITY)) {
         return;
     }
@@ -89,7 +90,7 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
     }
 }
 
-/// The default name of a certificate: the last name of its directory, if that is valid for a certificate.
+/// The default name of a certificate: the last component of its directory's path, if that is a valid name.
 fn name_of(dir: &Path) -> String {
     let last = dir.canonicalize().ok().and_then(|dir| Some(dir.file_name()?.to_string_lossy().into_owned()));
     last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
@@ -97,7 +98,8 @@ fn name_of(dir: &Path) -> String {
 
 /// The scope that `--path` and `--read-only` give a client's certificate. `None`: the client may use everything.
 pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
-    // The user may have given a local path. That is only a warning, because the directory may be created later.
+    // `--path` is a path in the tree, such as `/app`. Warn if it looks like a local path through a mount, such as
+    // `/srv/shared/app`. That is no error, because a directory with that path in the tree may be created later.
     if let Some(path) = path
         && let Some(meant) = MountedPath::if_known(path.as_ref()).and_then(|mounted| mounted.whole())
         && meant != *path
@@ -110,7 +112,8 @@ pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limi
             "--path is longer than {SCOPE_PATH_BYTES_MAX} bytes: use a directory nearer to /"
         )));
     }
-    Ok((read_only || path != b"/").then_some(Limit { path, read_only }))
+    let is_restricted = read_only || path != b"/";
+    Ok(is_restricted.then_some(Limit { path, read_only }))
 }
 
 /// `keelfs keys revoke`

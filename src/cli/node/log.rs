@@ -1,4 +1,8 @@
-//! `keelfs log`: print the log of a stopped node, to analyse past events.
+//! `keelfs log`: prints the log of a stopped node, to analyse past events.
+//!
+//! Each entry is one line. As text, a line has the entry's index, the term and the leader as `TERM.NODE`, the content,
+//! and the length of the body as `+BYTES`. The content of a command begins with `SESSION.SEQUENCE`. With `--body N`,
+//! the first N bytes of the body follow.
 
 use crate::cli::args::LogArgs;
 use crate::cli::output::Output;
@@ -47,6 +51,7 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
 /// Open the log as a start of the node would, but without changing a byte of it.
 pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     let disk = ReadOnlyDisk::open(&directory.log()).context(|| format!("cannot read {}", directory.log().display()))?;
+    // `Pumped` starts no thread for the writer, which is not needed here.
     let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
@@ -55,33 +60,35 @@ pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
 fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -> ExitResult<String> {
     let id = entry.id;
     let recorded = recorded(&entry.command).context(|| format!("cannot read entry {}", id.index))?;
-    let (length, body) = body(&entry.body, args.body);
+    let (length, body_hex) = length_and_hex(&entry.body, args.body);
     if !output.json {
-        let body = if body.is_empty() { body } else { format!("  {body}") };
-        return Ok(format!("{:>8}  {}.{}  {}  +{length}{body}\n", id.index, id.term, id.node, text(&recorded)));
+        let body_column = if body_hex.is_empty() { String::new() } else { format!("  {body_hex}") };
+        let content = text(&recorded);
+        return Ok(format!("{:>8}  {}.{}  {content}  +{length}{body_column}\n", id.index, id.term, id.node));
     }
     let mut object = json!({
         "index": id.index, "term": id.term, "node": id.node, "body_bytes": length,
         "known_committed": committed.is_some_and(|committed| id.index <= committed),
     });
     if args.body > 0 {
-        object["body"] = body.into();
+        object["body"] = body_hex.into();
     }
-    describe(&mut object, &recorded).context(|| format!("cannot print entry {}", id.index))?;
+    add_content(&mut object, &recorded).context(|| format!("cannot print entry {}", id.index))?;
     Ok(format!("{object}\n"))
 }
 
-/// The length of a body in bytes, and its first bytes in hexadecimal.
-fn body(body: &Body, shown: u64) -> (usize, String) {
+/// The length of a body in bytes, and its first `bytes_shown` bytes in hexadecimal. An absent body was not loaded.
+fn length_and_hex(body: &Body, bytes_shown: u64) -> (usize, String) {
     match body {
         Body::Absent(length) => (*length as usize, String::new()),
         Body::Bytes(bytes) => {
-            let shown = bytes.iter().take(shown as usize);
+            let shown = bytes.iter().take(bytes_shown as usize);
             (bytes.len(), shown.map(|byte| format!("{byte:02x}")).collect())
         }
     }
 }
 
+/// The content of an entry as text. A blank entry is the first one of a new leader.
 fn text(recorded: &Recorded) -> String {
     match recorded {
         Recorded::Blank => "blank".into(),
@@ -94,7 +101,7 @@ fn text(recorded: &Recorded) -> String {
 }
 
 /// Adds the content of an entry to its JSON object.
-fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
+fn add_content(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
     match recorded {
         Recorded::Blank => object["kind"] = "blank".into(),
         Recorded::Membership(members) => {
@@ -113,13 +120,14 @@ fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
             // A command with an integer of more than 64 bits has no JSON form, and is printed as text.
             let command = serde_json::to_value(&request.command);
             object["command"] = command.unwrap_or_else(|_| format!("{:?}", request.command).into());
-            readable(&mut object["command"]);
+            bytes_to_text(&mut object["command"]);
             if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = &request.command {
-                // The commands in a queue of write-behind serialize as bytes. Show them as commands instead.
+                // A mount with write-behind sends many commands inside one `Queued`. These inner commands serialize as
+                // bytes, so replace each by its own JSON.
                 for (at, change) in changes.iter().enumerate() {
                     let shown = &mut object["command"]["Queued"]["step"]["Changes"][at]["command"];
                     *shown = serde_json::to_value(&change.command)?;
-                    readable(shown);
+                    bytes_to_text(shown);
                 }
             }
         }
@@ -127,8 +135,8 @@ fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
     Ok(())
 }
 
-/// Turn the byte arrays of names and similar fields into text.
-fn readable(value: &mut Value) {
+/// Turns the [`BYTES_FIELDS`] of nested objects into text. JSON has them as arrays of numbers.
+fn bytes_to_text(value: &mut Value) {
     let Value::Object(fields) = value else { return };
     for (field, value) in fields {
         let bytes: Option<Vec<u8>> = match value {
@@ -139,7 +147,7 @@ fn readable(value: &mut Value) {
         };
         match bytes {
             Some(bytes) => *value = bytes.escape_ascii().to_string().into(),
-            None => readable(value),
+            None => bytes_to_text(value),
         }
     }
 }
@@ -155,11 +163,11 @@ mod tests {
         let (from, to) = (place(b"a b"), place(b"\xff\n"));
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
         let mut value = serde_json::to_value(rename).unwrap();
-        readable(&mut value);
+        bytes_to_text(&mut value);
         assert_eq!(value["Rename"]["from"]["name"], "a b");
         assert_eq!(value["Rename"]["to"]["name"], r"\xff\n");
         let mut value = serde_json::to_value(Command::KeepAlive { closed: vec![Ino(7)] }).unwrap();
-        readable(&mut value);
+        bytes_to_text(&mut value);
         assert_eq!(value["KeepAlive"]["closed"], json!([7]), "numbers stay numbers");
     }
 }

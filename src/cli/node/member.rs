@@ -3,6 +3,9 @@
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns
 //! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
 //! new one.
+//!
+//! Most subcommands begin by asking for the *roster*: the list of the members, as one node knows it. Only the leader's
+//! roster says which members respond.
 
 use super::join::show_new_node;
 use crate::cli::args::{
@@ -28,7 +31,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How often to check whether a removed node has ended.
+/// How often to ask again after a removal: whether all members respond, and whether the removed node has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new leader may take to receive a response from all members.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,13 +60,13 @@ struct MemberRow {
     witness: bool,
     /// What a learner becomes once it has caught up.
     becomes: Option<String>,
-    /// Log entries that the node is not known to have; `null`: unknown, or it has all.
+    /// The number of log entries that the node is not known to have. `None`: that is unknown, or the node has all.
     lag: Option<u64>,
     /// The cluster has recorded that the node's log reaches durably up to this index.
     holds: u64,
-    /// Number of the node's last start; `null`: it has never started.
+    /// How often the node has started. `None`: never.
     incarnation: Option<u64>,
-    /// Whether the node responded to the leader recently.
+    /// Whether the node responded to the leader recently. `None`: the roster is not the leader's.
     answers: Option<bool>,
 }
 
@@ -130,7 +133,7 @@ async fn add(args: AddArgs, output: Output) -> ExitResult {
     let role = NewRole { becomes, kind: args.witness.then_some(NodeKind::Witness) };
     let what = format!("add {}", args.address);
     let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), role, &what).await?;
-    let nodes = addresses(&remote.roster().await?, Some(node));
+    let nodes = addresses_except(&remote.roster().await?, node);
     output.show(&json!({ "id": node, "address": args.address }), || {
         format!("{} is node {node}. On its machine: keelfs join --as {node} --node {nodes}", args.address)
     })
@@ -148,9 +151,10 @@ async fn promote(args: OneMemberArgs, output: Output) -> ExitResult {
 async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let roster = remote.roster().await?;
-    let mut others = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
-    // A removal names one node, and any others that leave in the same step.
-    let node = others.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
+    let mut named = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
+    // The request to the leader and the JSON both have one node, and a set of others that leave in the same step.
+    let node = named.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
+    let others = named;
     let mut json = json!({ "removed": node });
     if !others.is_empty() {
         json["also_removed"] = json!(others);
@@ -160,12 +164,15 @@ async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     let line =
         |name| format!("node {name} is removed; its node id will not be reused, and its data directory can be deleted");
     let lines: Vec<String> = args.members.iter().map(line).collect();
-    show_removal(output, json, &lines.join("\n"), remaining(&remote).await.as_ref())
+    let remaining = readiness_after_removal(&remote).await;
+    show_removal(output, json, &lines.join("\n"), remaining.as_ref())
 }
 
-/// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members
-/// respond.
-async fn remaining(remote: &Remote) -> Option<Readiness> {
+/// Which of the remaining voters are ready, from which follows how many may fail. `None`: no leader has answered.
+///
+/// If the removed node was the leader, its successor has not heard from all members yet, and would report them as
+/// silent. So this waits a short time for all members to respond.
+async fn readiness_after_removal(remote: &Remote) -> Option<Readiness> {
     let deadline = Instant::now() + ROSTER_TIMEOUT;
     loop {
         let roster = remote.roster().await.ok()?;
@@ -173,7 +180,8 @@ async fn remaining(remote: &Remote) -> Option<Readiness> {
         let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
         if all_respond || Instant::now() >= deadline {
             let readiness = remote.readiness(&roster).await;
-            return tolerance.is_some().then_some(readiness);
+            let is_roster_of_leader = tolerance.is_some();
+            return is_roster_of_leader.then_some(readiness);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -214,8 +222,9 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     if is_removed { Ok(()) } else { Err(error) }
 }
 
-/// Fails if a majority of these members would depend on a node that could not go on writing, or start again. The leader
-/// refuses for all other faults, but does not know these.
+/// Fails if these members would have no ready majority, and one of them has a storage fault: it cannot write to its
+/// disk, or lacks a file that it needs to start again. The leader refuses a removal for all other faults, but it does
+/// not know of storage faults.
 async fn check_storage(remote: &Remote, roster: &Roster) -> Result<(), String> {
     let reports = remote.reports(roster).await;
     let readiness = Readiness::of(&reports, roster);
@@ -238,7 +247,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
         match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
             Some(true) => {}
             Some(false) => return Err(ExitError::failed(format!("node {old} was not replaced"))),
-            // Scripts replace running nodes to move them to new machines.
+            // There is no terminal to ask. Go on, because scripts replace running nodes to move them to new machines.
             None => warn(&format!("node {old} is running and responds; it is replaced anyway")),
         }
     }
@@ -248,7 +257,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
             check_new_address(&remote, &node_address, Some(old)).await?;
             node_address
         }
-        // The members have already used this address.
+        // The new node takes the old node's address. That needs no check, because the members have already used it.
         None => entry.member.address.parse().map_err(|_| {
             ExitError::usage(format!("node {old} has no address that the new node could use: give one with --address"))
         })?,
@@ -260,6 +269,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
     } else if args.no_witness {
         Some(NodeKind::Data)
     } else {
+        // The new node is of the same kind as the old one.
         None
     };
     let role = NewRole { becomes: TargetRole::Instead(old), kind };
@@ -273,18 +283,21 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
     let roster = remote.roster().await?;
     let node = find_member(&roster, &member)?;
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
-    let is_there = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
-    if !is_there(entry) {
+    let has_new_address = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
+    if !has_new_address(entry) {
         check_release(&remote, node, entry).await?;
-        // If the node runs and can be reached there already, nothing else can listen there.
+        // `check_address` listens at the new address, and has the members connect to it. If the node already responds
+        // there, the port is taken, so that check is skipped.
         if !unchecked && responds_at(&remote, node, &address).await.is_none() {
-            check_address(&remote, &address, Some(node), "--unchecked").await?;
+            let flag_to_skip_check = "--unchecked";
+            check_address(&remote, &address, Some(node), flag_to_skip_check).await?;
         }
         let what = format!("move node {node}");
         let moved = change_members(&remote, MemberChange::Move { node, place: address.clone() }, &what).await;
         if let Err(error) = moved {
             // The move may have been made, and only its response lost, for example when the leader fails.
-            let has_moved = remote.roster().await.is_ok_and(|roster| roster.nodes.get(&node).is_some_and(is_there));
+            let roster = remote.roster().await;
+            let has_moved = roster.is_ok_and(|roster| roster.nodes.get(&node).is_some_and(has_new_address));
             if !has_moved {
                 return Err(error);
             }
@@ -295,8 +308,8 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
     })
 }
 
-/// Fails if the node runs an earlier release, which would not listen at its new address. Such a node is recognized by
-/// not telling its clock.
+/// Fails if the node runs an earlier release, which would not listen at its new address. Those releases do not answer a
+/// request for the node's clock either, which is how they are recognized. A node that does not respond at all passes.
 async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> ExitResult {
     let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
     let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };
@@ -308,7 +321,7 @@ async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> Ex
     }
 }
 
-/// The address, if this node runs and responds there.
+/// Looks up `node_address`, and returns the result if `node` runs and responds there.
 async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) -> Option<SocketAddr> {
     let address = node_address.looked_up().await.ok()?;
     let status = remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await.ok()?;
@@ -322,8 +335,10 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
+    // Only a node with the settings of the installed package has a systemd service.
     let disable_service = || if local.settings_of_package().is_some() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
+        // The node is removed already, so only its service is left.
         disable_service()?;
         return show_removal(output, json, &text, None);
     }
@@ -332,7 +347,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let keys = client::load_keys(local.keys(args.tls.as_deref()).as_deref())?;
     let remote = Remote::to(addresses, directory.cluster, keys, args.timeout)?;
     remove_member(&remote, node, BTreeSet::new()).await?;
-    let remaining = remaining(&remote).await;
+    let remaining = readiness_after_removal(&remote).await;
     if let Some(address) = directory.address().and_then(|own| own.resolve_blocking().ok()) {
         wait_until_ended(&remote, address, node).await;
     }
@@ -352,9 +367,9 @@ async fn wait_until_ended(remote: &Remote, address: SocketAddr, node: NodeId) {
     }
 }
 
-/// The addresses of the members, in the form of `--node`.
-fn addresses(roster: &Roster, except: Option<NodeId>) -> String {
-    let others = roster.nodes.iter().filter(|(node, _)| Some(**node) != except);
+/// The addresses of all members but one, in the form of `--node`.
+fn addresses_except(roster: &Roster, except: NodeId) -> String {
+    let others = roster.nodes.iter().filter(|(node, _)| **node != except);
     others.map(|(_, entry)| entry.member.address.clone()).collect::<Vec<_>>().join(",")
 }
 

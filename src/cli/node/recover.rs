@@ -36,6 +36,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let data = local.data.display();
+    // A data directory also seems to be missing if this user may not read it. Then the error of `open_node` is right.
     let is_missing = !DataDirectory::exists(&local.data) && local.check_access().is_ok();
     let mut directory =
         local.open_node().map_err(|why| if is_missing { no_data(&local.data, why.exit) } else { why })?;
@@ -53,30 +54,34 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let read_only_log = open(&directory)?;
     let log_end = log_end(&read_only_log).context(|| format!("cannot read the log in {data}"))?;
     let log_end = log_end.ok_or_else(|| no_data(&local.data, Exit::Failed))?;
-    let lost = find_lost(read_only_log);
+    let lost = find_lost_data(read_only_log);
     if args.dry_run {
         return report(&directory, &log_end, lost.as_ref(), output);
     }
 
     let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
-    check_others(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
+    check_other_nodes(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
         confirm_recovery(&local.data)?;
     }
 
+    // From here on, the data directory is changed.
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
     let cannot_write = || format!("cannot write to {data}; try again with the same command");
     if let Some(lost) = &lost {
+        // With this record, the node reports the missing data from its next start on.
         lost.record(&log).context(cannot_write)?;
     }
-    // The new cluster id comes first: under the old one, this node could contradict a majority that comes back.
+    // First store the new cluster id, and only then make this node the only member. In the other order, a crash between
+    // the two would leave a node that commits entries alone under the old id. Those could contradict the entries of the
+    // old majority, if that comes back.
     directory.begin_successor(log_end.last.index)?;
     lead_alone(&log, directory.node, &address, log_end.last).await.context(cannot_write)?;
 
     let DataDirectory { cluster, node, .. } = &directory;
-    let damaged_files = lost.as_ref().map(files);
+    let damaged_files = lost.as_ref().map(paths_as_json);
     let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": damaged_files });
     output.show(&value, || {
         format!(
@@ -100,13 +105,14 @@ fn confirm_recovery(data: &Path) -> ExitResult {
     match confirm(question)? {
         Some(true) => Ok(()),
         Some(false) => Err(ExitError::failed(format!("{data} was not changed"))),
+        // There is no terminal to ask.
         None => Err(ExitError::usage(format!("this creates a new cluster from {data}: confirm with --yes"))),
     }
 }
 
 /// Finds the files whose data this node lacks, and warns of them. `None`: the search has failed. That does not fail the
 /// subcommand, because a dry run must still show how recent the log is.
-fn find_lost(log: Log) -> Option<LostData> {
+fn find_lost_data(log: Log) -> Option<LostData> {
     let lost = match LostData::find(&log) {
         Ok(lost) => lost,
         Err(why) => {
@@ -127,12 +133,13 @@ fn find_lost(log: Log) -> Option<LostData> {
     Some(lost)
 }
 
-fn files(lost: &LostData) -> Value {
+fn paths_as_json(lost: &LostData) -> Value {
     lost.paths.iter().map(|path| with_bytes("path", path, json!({}))).collect()
 }
 
 /// The command with which the user should start the recovered node. `keelfs setup` is best, because it starts the
-/// service and waits for the mount. But it needs the settings of the package, with a certificate.
+/// service and waits for the mount. But it works only if the node uses the settings file of the installed package, and
+/// that file names a certificate. `keys` is the node's certificate directory.
 fn start_command(local: &Local, keys: Option<&Path>) -> String {
     match (local.settings_of_package(), keys) {
         (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),
@@ -142,17 +149,18 @@ fn start_command(local: &Local, keys: Option<&Path>) -> String {
 }
 
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
-async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> ExitResult {
+async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> ExitResult {
     let others = other_members(directory);
-    // The names of lost machines may no longer exist.
+    // The host names of lost machines may no longer exist. That must not prevent the recovery.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
     if addresses.is_empty() {
         return Ok(());
     }
 
-    // Ask for nodes of any cluster, to notice an earlier recovery.
-    let any = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
-    let statuses = addresses.iter().map(|address| any.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
+    // Somebody may have recovered the cluster on another machine, whose node then has a new cluster id. To notice that,
+    // connect with the nil id, which accepts nodes of any cluster.
+    let any_cluster = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
+    let statuses = addresses.iter().map(|address| any_cluster.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
     let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
     if let Some(new) = running.iter().find(|other| lineage::supersedes(other.cluster, directory.cluster)) {
         return Err(ExitError::failed(format!(
@@ -164,17 +172,18 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
     let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
     check_majority_is_lost(directory, old_cluster).await?;
 
-    // A running data node may have newer data. A running witness cannot be recovered from, but may make a recovery
-    // needless.
+    // Some nodes of the old cluster may still run. Such a data node is the better one to recover from if its data is
+    // newer. A witness is never better, because it lacks the contents of files. But its vote may give the old cluster a
+    // majority once this node runs again, and then no recovery is needed.
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
-    let have_majority = survivors.len() + 1 > directory.members.len() / 2;
+    let is_majority_with_this_node = survivors.len() + 1 > directory.members.len() / 2;
     for survivor in survivors {
         let NodeStatus { node, address, .. } = survivor;
-        let metrics = any.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
+        let metrics = any_cluster.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
         let is_known_witness = metrics.is_some_and(|metrics| is_witness(&metrics, *node));
         if !is_known_witness {
             check_survivor(survivor, log_end)?;
-        } else if have_majority {
+        } else if is_majority_with_this_node {
             return Err(ExitError::failed(format!(
                 "the witness at {address} is running, and has a majority with this node: start this node again. If the \
                  node cannot start, because its data is old or damaged, stop the witness and repeat this command. That \
@@ -189,6 +198,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
 /// Fails if a majority of the old cluster still responds.
 async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     match remote.check_access().await {
+        // No node responds, so the majority is lost. Other errors, such as a refused certificate, prove nothing.
         Err(why) if why.exit == Exit::Unavailable => return Ok(()),
         checked => checked?,
     }
@@ -203,8 +213,9 @@ async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> Ex
     }
 }
 
-/// Fails if a running node has a longer log than this node. A running node does not tell the term of its last entry, so
-/// only a dry run on that node can decide which log is newer.
+/// Fails if a running node has a longer log than this node, and otherwise warns that it runs. A longer log need not be
+/// newer: that depends on the term of its last entry, which a running node does not report. So the error advises a dry
+/// run on that node.
 fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
     let own = log_end.last.index;
     let other = replica.last_log.max(replica.applied);
@@ -224,25 +235,26 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
 fn report(directory: &DataDirectory, log_end: &LogEnd, lost: Option<&LostData>, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
-        "term": log_end.last.term, "index": log_end.last.index, "changed": changed(log_end),
-        "damaged_files": lost.map(files),
+        "term": log_end.last.term, "index": log_end.last.index, "changed": time_of_last_change(log_end),
+        "damaged_files": lost.map(paths_as_json),
     });
     output.show(&value, || text(directory, log_end))
 }
 
 fn text(directory: &DataDirectory, log_end: &LogEnd) -> String {
-    let changed = changed(log_end).map(|time| format!(", last change {time}")).unwrap_or_default();
+    let changed = time_of_last_change(log_end).map(|time| format!(", last change {time}")).unwrap_or_default();
     let node = directory.node;
     let members = directory.members.len();
     format!("node {node} of {members}: term {}, entry {}{changed}", log_end.last.term, log_end.last.index)
 }
 
 /// The time of the last change in the log, in the form of RFC 3339.
-fn changed(log_end: &LogEnd) -> Option<String> {
+fn time_of_last_change(log_end: &LogEnd) -> Option<String> {
+    // RFC 3339 has no years after 9999, and formatting a later time fails.
+    const START_OF_YEAR_10000: u64 = 253_402_300_800;
     let seconds = u64::try_from(log_end.changed?.seconds).ok()?;
     let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
-    // The format has no years after 9999, and its writer fails for them.
-    (seconds < 253_402_300_800).then(|| humantime::format_rfc3339_seconds(time).to_string())
+    (seconds < START_OF_YEAR_10000).then(|| humantime::format_rfc3339_seconds(time).to_string())
 }
 
 #[cfg(test)]

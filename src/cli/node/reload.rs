@@ -22,9 +22,11 @@ pub fn reload(ReloadArgs { pid, config }: ReloadArgs, output: Output) -> ExitRes
         }
     }
 
-    // A signal has no result. So this process loads the certificate too, and fails if the others will refuse it.
+    // The signalled processes cannot report whether they have accepted the certificate. So this process loads it too,
+    // and fails for the same reasons.
     let settings = config::load(&config)?;
     let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
+    // A node also refuses the certificate of a client. If the user has given a pid, it is that of a node.
     let has_node = pid.is_some() || DataDirectory::exists(&settings.data);
     if has_node {
         check_keys(keys.as_ref())?;

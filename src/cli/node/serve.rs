@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use uuid::Uuid;
 
-/// The mount's log, in the node's data directory. It is not used if the node logs to the journal: then the mount does,
-/// too.
+/// The file in the node's data directory to which the node's mount logs. If the node logs to systemd's journal, the
+/// mount logs there too, and this file is not used.
 const MOUNT_LOG: &str = "mount.log";
 
 /// `keelfs init`
@@ -36,6 +36,7 @@ pub fn init(args: InitArgs, output: Output) -> ExitResult {
     let local = find::node(&local)?;
     let node = node.unwrap_or(1);
     let data = &local.data;
+    // Without `--member`, this node is the only member of the new cluster.
     if members.is_empty() {
         let own_address = match address {
             Some(address) => address,
@@ -50,7 +51,8 @@ pub fn init(args: InitArgs, output: Output) -> ExitResult {
     })
 }
 
-/// `keelfs serve`: returns when the node has ended. Its mount continues.
+/// `keelfs serve`: returns when the node has ended. The node's mount is a separate process, and keeps running. If the
+/// node can never start again, the error tells the user what to do.
 pub fn serve(args: ServeArgs) -> ExitResult {
     run(&args).map_err(|error| remedy::explain(error, args.config.as_deref(), &args.data, args.tls.as_deref()))
 }
@@ -68,6 +70,7 @@ fn run(args: &ServeArgs) -> ExitResult {
         cs733_listen: args.cs733_listen,
         mounts: mount.iter().map(|mount| mount.path.clone()).collect(),
         timing: Timing::default(),
+        // `run_node` loads the certificate.
         keys: None,
         insecure_no_tls: args.insecure_no_tls,
         scrub_bytes_per_second: args.scrub_rate,
@@ -80,7 +83,7 @@ fn run(args: &ServeArgs) -> ExitResult {
     run_node(options, args.tls.as_deref(), args.rewrite, mount)
 }
 
-/// The mount for `--mount`. It uses this node first, and has the node's certificate.
+/// The mount for `--mount`. It connects to this node before trying the other members, and uses the node's certificate.
 fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));

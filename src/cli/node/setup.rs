@@ -22,6 +22,7 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
     let SetupArgs { mount, options, containers, data, replace, rejoin, new_keys, address, timeout, invitation: _ } =
         args;
     let choices = Choices { mount, options, containers, data, replace, rejoin, new_keys, address, timeout };
+    // The lock keeps a second `keelfs setup` out. Taking it also creates missing settings from the template.
     let _lock = lock_settings(&config::template())?;
     let machine = Machine::new(config::load(Path::new(SETTINGS))?, &choices, invitation.as_ref())?;
     let outcome = setup::run(&machine, invitation.as_ref(), &choices).await?;
@@ -29,10 +30,11 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
 }
 
 fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResult {
-    let SetupOutcome { node, is_witness, tolerance, has_undo } = outcome;
+    let SetupOutcome { node, is_witness, tolerance, has_undo: has_snapshot_schedule } = outcome;
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
-    // The tolerance is unknown if setup could not start the node, because there is no service for it.
+    // `tolerance` says how many nodes may fail. It is missing if the node does not run, because this machine has no
+    // service to start it. The user must then start the node with this command.
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
 
     let role = match node {
@@ -51,14 +53,16 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
             lines.extend(containers::hint());
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
-        // A cluster needs at least three voters, and an odd number is better.
+        // Advise another machine until there are three voters, the fewest that survive a failure. Advise one for an
+        // even number too, which survives no more failures than the odd number below it.
         let next = match voters {
             1 | 2 | 4 | 6 => {
                 "add a machine. On the one with the CA: keelfs invite | ssh HOST keelfs setup --invitation -"
             }
-            _ if has_undo => "check the cluster: keelfs status",
+            _ if has_snapshot_schedule => "check the cluster: keelfs status",
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
         };
+        // A client gets no next step.
         if node.is_some() {
             lines.push(format!("Next, {next}"));
         }

@@ -8,9 +8,13 @@ use crate::machine::systemd::{generator, remount, retire_if_removed, shutdown};
 
 pub fn run(command: SystemdCommand) -> ExitResult {
     match command {
+        // At each boot and reload of systemd: orders other units around the node and the mounts.
         SystemdCommand::Generate { dir } => generator::generate(&dir),
+        // After the node's service has stopped: disables the service if the node has left its cluster.
         SystemdCommand::Stopped => retire_if_removed(&find::node_of_package()?),
+        // Mounts a line of `/etc/fstab` again whenever the process of its mount is killed.
         SystemdCommand::Remount => remount::watch(),
+        // At shutdown: stops the services, the mounts and the node in this order, while the network is still up.
         SystemdCommand::Shutdown => block_on(shutdown::shut_down(find::keys_for)),
     }
 }
