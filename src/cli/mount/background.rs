@@ -1,8 +1,8 @@
 //! `keelfs mount --background`: the mount is served by a separate process, which reports its progress to this one.
 //!
-//! That process is `keelfs mount --tell`. It writes each [`MountProgress`] as a line of JSON to a pipe. So the user
-//! sees its warnings and errors, and gets the prompt back only when the mount is ready, has failed, or goes on trying
-//! alone.
+//! That child process is `keelfs mount --tell`. It writes each [`MountProgress`] as a line of JSON to a pipe, which
+//! this process reads. So the user sees the child's warnings and errors. This process ends when the mount is ready or
+//! has failed, or when the child reports that it will keep trying in the background.
 
 use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
@@ -36,15 +36,18 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
             MountProgress::Mounted => return show(args, dir, &child, &log, output),
             MountProgress::Waiting(why) => warn(&format!("{why}; trying again")),
             MountProgress::Warning(text) => warn(&text),
+            // The child has not mounted yet. It keeps trying, and this process need not wait for that.
             MountProgress::Leaving(why) => return still_trying(dir, &why, retry, &log),
             MountProgress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
         }
     }
+    // The pipe has closed without a result, so the child has ended unexpectedly.
     let status = child.wait().context(what)?;
     Err(ExitError::failed(format!("cannot mount at {}: its process ended ({status}); see {log}", dir.display())))
 }
 
-/// The arguments of the serving process. `keelfs cluster` recognises its mounts by the first four and `--cluster`.
+/// The arguments of the child. Keep the order of the first four: `keelfs cluster` finds the processes of its mounts by
+/// these four arguments and by `--cluster`.
 fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     let mut argv: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
     argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
@@ -79,7 +82,8 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
     })
 }
 
-/// Warn that there is no mount yet, or fail if the options require one.
+/// Reports that the child has not mounted yet, but keeps trying. With the mount option `bg` or `nofail`, that is only a
+/// warning, and otherwise an error.
 fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     let message =
         format!("{} is not mounted yet: {why}. Mounting continues in the background; see {log}", dir.display());

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// `keelfs update`: replaces a file's content by the output of a command, and tries again if another program has
+/// changed the file meanwhile.
 pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     let UpdateArgs { file, create, rename, ttl, timeout, ignore_input, command } = args;
     let update = Update {
@@ -23,21 +25,23 @@ pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     let tries = update.run()?;
     if output.json {
         // An error in printing is ignored: the update is made, and a failure would tell the caller to repeat it.
-        _ = output.show(&with_file(&update.path, json!({ "tries": tries })), String::new);
+        _ = output.show(&with_path(&update.path, json!({ "tries": tries })), String::new);
     }
     Ok(())
 }
 
+/// `keelfs sync`
 pub fn sync(SyncArgs { paths }: SyncArgs, output: Output) -> ExitResult {
     for path in &paths {
         files::sync::sync(path)?;
     }
     if output.json {
-        output.show(&Vec::from_iter(paths.iter().map(|path| with_file(path, json!({})))), String::new)?;
+        output.show(&Vec::from_iter(paths.iter().map(|path| with_path(path, json!({})))), String::new)?;
     }
     Ok(())
 }
 
-fn with_file(path: &Path, object: Value) -> Value {
+/// Adds the field `path` to a JSON object.
+fn with_path(path: &Path, object: Value) -> Value {
     with_bytes("path", path.as_os_str().as_bytes(), object)
 }

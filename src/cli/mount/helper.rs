@@ -26,12 +26,14 @@ const FAILED: u8 = 32;
 pub fn parse(argv: &[OsString]) -> Option<ExitResult<MountArgs>> {
     let (name, rest) = argv.split_first()?;
     let name = Path::new(name).file_name()?;
+    // mount(8) calls this program by one of `NAMES`. mount.fuse calls it `keelfs`, but its first argument is then a
+    // source such as `host:/dir`, where an ordinary command line has a subcommand or a flag.
     let is_source = |arg: &OsString| arg.to_str().is_some_and(|arg| !arg.starts_with('-') && arg.contains(":/"));
     let is_helper = NAMES.iter().any(|helper| name == *helper) || rest.first().is_some_and(is_source);
     is_helper.then(|| arguments(rest))
 }
 
-/// Mount, and return an exit code of mount(8).
+/// Mounts with the result of [`parse`], or prints its error. Returns an exit code of mount(8).
 pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     let output = Output { json: false };
     let mounted = args.and_then(|args| super::mount(args, output));
@@ -67,7 +69,8 @@ fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
             line.operands.push(arg);
             continue;
         };
-        // Letters can be combined, and the value of the last one can be attached: `-no ro`, `-oro`.
+        // One argument may combine several letters. The first letter that takes a value ends them, and the value is the
+        // rest of this argument or else the next argument: `-oro`, `-no ro`.
         let flags_end = letters.find(['o', 'N', 't', 'O']).unwrap_or(letters.len());
         let (flags, with_value) = letters.split_at(flags_end);
         line.flags.push_str(flags);
@@ -90,6 +93,8 @@ fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
 /// Translates a helper's command line into the arguments of `keelfs mount`.
 fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
     let HelperLine { operands, flags, mut options, namespace } = split(argv)?;
+    // -s: ignore unknown options. -f: do everything except mount. -v: print the result. -r: mount read-only.
+    // -n (leave /etc/mtab alone) and -w (mount for writing) are accepted, and have no effect.
     if let Some(unknown) = flags.chars().find(|flag| !"sfnvwr".contains(*flag)) {
         return Err(ExitError::usage(format!("-{unknown} is unknown; {USAGE}")));
     }
@@ -116,10 +121,11 @@ fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
 
 /// The nodes and the directory that the source of a mount names.
 fn export(source: &str, options: &[String]) -> ExitResult<Export> {
-    // A remount needs no address. The source may be any name.
+    // `-o remount` changes an existing mount, and needs no nodes. Its source may be any name, so it is not parsed.
     if options.iter().any(|option| option == REMOUNT) {
         return Ok(Export::default());
     }
+    // A source in fstab may begin with the type, as in `keelfs#host:/dir`.
     let export = source.strip_prefix(TYPE_PREFIX).unwrap_or(source).parse();
     export.map_err(|why| ExitError::usage(format!("cannot mount {source}: {why}")))
 }

@@ -1,8 +1,17 @@
 //! `keelfs mount`, `keelfs umount` and `keelfs remount`.
 //!
 //! `keelfs mount` checks the options, prepares the mount point, and then serves the mount until it is unmounted. With
-//! `--background` it starts a second process for that ([`background`]). That process runs this code too, with `--tell`,
-//! and skips what the first has done. mount(8) gets here through [`helper`].
+//! `--background` it starts a second process to serve the mount ([`background`]). That process runs this code too, and
+//! skips what the first has done. mount(8) gets here through [`helper`].
+//!
+//! The directory under a mount is on the local disk, and programs that write there while nothing is mounted would lose
+//! sight of their files. So keelfs *closes* that directory: it removes the permissions, and makes it immutable.
+//!
+//! When keelfs itself starts a mount's process, it passes hidden flags:
+//!
+//! * `--own-session`: detach from the terminal.
+//! * `--tell`: report progress and errors to the parent process, which waits for them.
+//! * `--at-once`: mount before the cluster has responded. A node starts its own mount in this way.
 
 mod background;
 pub mod files;
@@ -32,7 +41,8 @@ const REMOUNT: &str = "remount";
 
 /// `keelfs mount`
 pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
-    // Use this machine's certificate by default. A process that keelfs itself has started is told which one to use.
+    // Use this machine's certificate by default. But if keelfs itself has started this process, the parent has already
+    // chosen, and no certificate among the arguments means that there is none.
     if args.keys_directory().is_none() && !args.own_session {
         args.tls = find::keys_for(&args.export.nodes);
     }
@@ -51,7 +61,8 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
         detach_from_terminal()?;
     }
 
-    // `run` executes a step in the mount namespace of `--namespace`, and wraps the step's result in its own.
+    // `namespace.run` executes a step in the mount namespace that `--namespace` names. Entering the namespace can fail,
+    // and so can the step, which is why there are two results to check.
     let what = || "cannot mount in another namespace".to_string();
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;
     let dir = namespace.run(|| points::absolute(&args.dir)).context(what)??;
@@ -61,17 +72,18 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
     apply_options(&mut options, args)?;
 
-    // With --tell, the process that started this one has prepared the directory and printed the warnings.
+    // Check the mount point, and remove a dead mount from it. `point` is the local directory there. It is `None` in
+    // another namespace, under an automounter, and with --tell, where the parent process has done all this.
     let point = if namespace.is_ours() && !args.tell { points::prepare(&dir)? } else { None };
     if let Some(point) = &point {
-        // With --at-once, the node has logged this warning.
+        // Warn if the mount will hide local files. With --at-once, the node has already logged this warning.
         if !args.at_once
             && let Some(hidden) = hidden_by_mount(&dir)
         {
             warn(&hidden);
         }
-        // At boot, services may start before the cluster does, so keep them out of the local directory. Users other
-        // than root cannot mount on a directory that is closed in this way.
+        // At boot, services may start long before the cluster responds, so close the local directory now. Only root
+        // does that, because other users cannot mount on a closed directory.
         let mounts_at_boot = options.retry.at_boot && !args.fake;
         if mounts_at_boot && rustix::process::geteuid().is_root() {
             point.close();
@@ -80,6 +92,7 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     drop(namespace);
 
     if args.fake {
+        // `mount -f` only checks that the cluster could be mounted.
         block_on(serving::probe(&request(args), &dir, &options))
     } else if args.background {
         background::start(args, &dir, &options.retry, output)
@@ -99,8 +112,9 @@ fn request(args: &MountArgs) -> MountRequest<'_> {
     }
 }
 
-/// `mount -o remount,ro DIR`: change the flags of an existing mount. All other flags and options stay. Options for the
-/// mount's own process are accepted and ignored, because mount(8) repeats those of fstab or of its table.
+/// `mount -o remount,ro DIR`: changes the kernel's flags of an existing mount. Flags that are not named stay. Options
+/// that concern the mount's process, such as `write-behind`, cannot change while it runs. They are ignored rather than
+/// refused, because mount(8) adds the options of fstab or of the existing mount by itself.
 fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = fuse::flags_of(dir).context(what)?;
@@ -117,15 +131,16 @@ pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
     // If this machine mounts there at boot, the local directory stays closed to programs. Otherwise a container engine
     // would create its volumes on the local disk.
-    let stays_locked = !args.unlock && points::is_permanent(&dir);
-    let afterwards = if stays_locked { points::Afterwards::Unchanged } else { points::Afterwards::Open };
+    let stays_closed = !args.unlock && points::is_permanent(&dir);
+    let afterwards = if stays_closed { points::Afterwards::Unchanged } else { points::Afterwards::Open };
     points::sync_and_release(&dir, args.lazy, afterwards)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
 /// Apply the arguments of `-o`, except the certificate directory, which does not concern the kernel.
 fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
-    // Split the options again, because a quoted value may contain a comma.
+    // The parser of the command line has split the options at every comma, even inside quotes. So join them, and split
+    // them again with respect for quotes.
     let mut argv = fuse::split(&args.options.join(","));
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
     let applied = if args.sloppy { options.take_known(&argv) } else { options.take(&argv) };
