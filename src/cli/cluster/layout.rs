@@ -1,7 +1,8 @@
 //! The addresses and mounts of a cluster's nodes, from the arguments of `keelfs cluster start`.
 //!
-//! Node N listens on the base port plus N. By default, node 1 has port 7701, serves the cs733 protocol on 8701, and is
-//! mounted at `./mnt`.
+//! Node N listens on the base port plus N. Two more base ports work in the same way: one for metrics, and one for the
+//! cs733 protocol, a text protocol for files. By default, node 1 has port 7701, serves the cs733 protocol on 8701, and
+//! is mounted at `./mnt`.
 
 use crate::cli::args::StartArgs;
 use crate::cli::args::values::MountAt;
@@ -17,10 +18,10 @@ use std::path::PathBuf;
 
 const DEFAULT_NODES: u64 = 5;
 const DEFAULT_BASE_PORT: u16 = 7700;
-/// The default distance from a node's port to its port for the cs733 protocol: above it, or below if there is no space
-/// above.
+/// By default, a node's port for the cs733 protocol is so far above its own port. If that would exceed the highest
+/// port, it is so far below.
 const CS733_DISTANCE: u16 = 1000;
-/// The highest base port for a cluster of seven nodes.
+/// The highest base port that leaves room for the largest trial cluster, which has seven nodes.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;
 const DEFAULT_MOUNT: &str = "./mnt";
 
@@ -31,11 +32,11 @@ pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
         warn(&format!("{count} nodes tolerate no more failures than {}: odd numbers are better", count - 1));
     }
     let ids: Vec<NodeId> = (1..=count).collect();
-    let mounts = mounts_for(&ids, args)?;
+    let mounts = mounts_or_default(&ids, args)?;
 
     let at = |base: u16, id: NodeId| SocketAddr::from((Ipv4Addr::LOCALHOST, base + id as u16));
     let base = args.base_port.unwrap_or(DEFAULT_BASE_PORT);
-    let cs733_base = args.cs733_base_port.unwrap_or_else(|| cs733_base(base));
+    let cs733_base = args.cs733_base_port.unwrap_or_else(|| default_cs733_base(base));
     let node = |id: &NodeId| NodeConfig {
         id: *id,
         address: at(base, *id),
@@ -57,25 +58,30 @@ pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
 }
 
 /// The default base port for the cs733 protocol.
-fn cs733_base(base: u16) -> u16 {
+fn default_cs733_base(base: u16) -> u16 {
     if base <= BASE_PORT_MAX - CS733_DISTANCE { base + CS733_DISTANCE } else { base - CS733_DISTANCE }
 }
 
 /// The default address for the cs733 protocol of the node at this address.
-pub fn cs733_of(node: NodeId, address: SocketAddr) -> SocketAddr {
+pub fn default_cs733_address(node: NodeId, address: SocketAddr) -> SocketAddr {
     let base = address.port().saturating_sub(node as u16);
-    SocketAddr::new(address.ip(), cs733_base(base).saturating_add(node as u16))
+    SocketAddr::new(address.ip(), default_cs733_base(base).saturating_add(node as u16))
 }
 
-/// The mount point of each node, from the arguments. By default only the first node has one.
-pub fn mounts_for(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
-    let first = ids.first().map(|node| MountAt { node: *node, path: DEFAULT_MOUNT.into() });
-    if args.mount.is_empty() && !args.no_mount { mounts_of(ids, first.as_slice()) } else { mounts_of(ids, &args.mount) }
+/// The mount points by node, as `--mount` names them. Without `--mount` and `--no-mount`, the first node gets the
+/// default mount point.
+pub fn mounts_or_default(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
+    if args.mount.is_empty() && !args.no_mount {
+        let default = ids.first().map(|node| MountAt { node: *node, path: DEFAULT_MOUNT.into() });
+        checked_mounts(ids, default.as_slice())
+    } else {
+        checked_mounts(ids, &args.mount)
+    }
 }
 
 /// The mount points by node, as absolute paths. Creates their parent directories. Fails on unknown nodes and
 /// duplicates.
-pub fn mounts_of(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
+pub fn checked_mounts(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     let mut mounts = BTreeMap::new();
     for MountAt { node, path } in wanted {
         if !ids.contains(node) {

@@ -4,8 +4,8 @@
 //! node. Its nodes and mounts are ordinary processes that run in the background. For example, `keelfs cluster kill
 //! leader` asks the nodes which of them leads, finds that node's process, and sends it SIGKILL.
 //!
-//! Subcommands that start or stop nodes hold the directory's lock, so that two of them do not interfere. `kill` does
-//! not.
+//! Subcommands that start or stop nodes hold the directory's lock, so that two of them do not interfere. `kill` only
+//! sends a signal, and takes no lock.
 
 mod layout;
 mod recover;
@@ -45,7 +45,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
 /// `keelfs cluster kill`
 fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
-    let leader = if args.which.contains(&NodeSelection::Leader) { leader(&report(&cluster)?) } else { None };
+    let leader = leader_if_selected(&cluster, &args.which)?;
     let SignalName(signal) = args.signal;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
@@ -64,6 +64,14 @@ fn kill(args: KillArgs, output: Output) -> ExitResult {
     if output.json { output.show(&killed, String::new) } else { Ok(()) }
 }
 
+/// Asks the nodes which of them leads, but only if the user has selected `leader`. `None` also if no node leads.
+fn leader_if_selected(cluster: &ClusterDir, selection: &[NodeSelection]) -> ExitResult<Option<u64>> {
+    if !selection.contains(&NodeSelection::Leader) {
+        return Ok(None);
+    }
+    Ok(leader(&report(cluster)?))
+}
+
 fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalName) -> String {
     let role = if leader == Some(node.id) { ", the leader" } else { "" };
     format!("sent {signal} to node {}{role} (pid {pid})", node.id)
@@ -73,9 +81,9 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
 fn restart(args: RestartArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
-    let leader = if args.which.contains(&NodeSelection::Leader) { leader(&report(&cluster)?) } else { None };
+    let leader = leader_if_selected(&cluster, &args.which)?;
     let chosen = cluster.chosen(&args.which, leader)?;
-    // Live mounts stay: they use the other nodes in the meantime.
+    // The mounts keep running. They use the other nodes while the chosen ones restart.
     end_nodes(&cluster, &chosen, |line| output.print_text(line))?;
     bring_up(&cluster, &chosen, args.timeout)?;
     let reports = report(&cluster)?;

@@ -1,9 +1,10 @@
-//! Recreates a missing `cluster.toml` from the data of the nodes.
+//! Recreates the missing `cluster.toml` of a trial cluster, which `keelfs cluster` runs on one machine.
 //!
-//! Settings that only this file had come from the arguments: the places and options of the mounts, and the ports for
-//! the cs733 protocol and for metrics.
+//! The data directory of each node still has the node's id, its address and the cluster's id. The other settings were
+//! only in the lost file: the places and options of the mounts, and the ports for the cs733 protocol and for metrics.
+//! They are now taken from the arguments of `keelfs cluster start`, or get their defaults.
 
-use super::layout::{cs733_of, mounts_for};
+use super::layout::{default_cs733_address, mounts_or_default};
 use crate::cli::args::StartArgs;
 use crate::machine::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
 use crate::machine::console::warn;
@@ -16,18 +17,19 @@ use std::net::SocketAddr;
 pub fn rebuild(args: &StartArgs) -> ExitResult {
     let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
     let ids = ClusterDir::nodes_in(&dir);
-    let mut mounts = mounts_for(&ids, args)?;
+    let mut mounts = mounts_or_default(&ids, args)?;
 
     let mut nodes = Vec::new();
     let mut cluster_ids = Vec::new();
     for id in ids {
         let data = dir.join(format!("node-{id}"));
         let directory = DataDirectory::open(&data)?;
+        // The directory must belong to the node that its name says, and have an IP address as all trial nodes do.
         let Some(NodeAddress::At(address)) = directory.address().filter(|_| directory.node == id).cloned() else {
             return Err(ExitError::failed(format!("{} is the data of node {}", data.display(), directory.node)));
         };
         let above_base = |base: u16| SocketAddr::new(address.ip(), base.saturating_add(id as u16));
-        let cs733 = args.cs733_base_port.map_or_else(|| cs733_of(id, address), above_base);
+        let cs733 = args.cs733_base_port.map_or_else(|| default_cs733_address(id, address), above_base);
         let metrics = args.metrics_base_port.map(above_base);
         nodes.push(NodeConfig { id, address, cs733: Some(cs733), metrics, mount: mounts.remove(&id) });
         cluster_ids.push(directory.cluster);
@@ -37,8 +39,10 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         return Err(ExitError::failed(format!("{} holds nodes of several clusters", dir.display())));
     };
 
-    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, false) };
-    // The cluster uses TLS if its directory has certificates.
+    // The cluster uses TLS if its directory has certificates. Finding them needs a `ClusterDir`, so that is made
+    // without TLS first, and then corrected.
+    let uses_tls = false;
+    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, uses_tls) };
     cluster.config.tls = cluster.all_keys().exists();
     cluster.save()?;
     warn(&format!(

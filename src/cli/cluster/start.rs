@@ -1,7 +1,10 @@
 //! `keelfs cluster start`: creates a trial cluster if its directory has none, and starts the nodes and mounts that do
 //! not run.
+//!
+//! A trial cluster runs on one machine, and lives in one directory with `cluster.toml` and the data of the nodes. That
+//! directory is *lost* if it has nodes but no `cluster.toml`. The file is then written again from their data.
 
-use super::layout::{layout, mounts_of};
+use super::layout::{checked_mounts, layout};
 use super::recover;
 use crate::cli::args::StartArgs;
 use crate::cli::inspect::status::table;
@@ -23,13 +26,14 @@ use std::net::SocketAddr;
 pub fn start(args: StartArgs, output: Output) -> ExitResult {
     // Refuse wrong options before anything is created.
     mount_options(&args.options)?;
+    // The lock needs the directory, so the directory of a new cluster is created first.
     if !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir) {
         check_directory(&args.at.dir)?;
         fs::create_dir_all(&args.at.dir).context(|| format!("cannot create {}", args.at.dir.display()))?;
     }
     let _lock = ClusterDir::lock(&args.at.dir)?;
 
-    // Another start may have finished first: check again now that the lock is held.
+    // Another `keelfs cluster start` may have changed the directory before this one got the lock, so look at it again.
     if ClusterDir::is_lost(&args.at.dir) {
         recover::rebuild(&args)?;
     }
@@ -44,12 +48,14 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
         check_mount_point(&cluster, path)?;
     }
     bring_up(&cluster, &all, args.timeout)?;
-    // The root directory of a new tree belongs to root, so another user could not write to the mount.
+    // The root directory of a new tree belongs to root. If another user has created this cluster, give that directory
+    // to the user, who could otherwise not write to the mount.
     if cluster.is_own() && !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
         block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
 
+    // Even with TLS, each node of a trial cluster also serves the cs733 protocol, which has no authentication.
     if args.tls {
         warn(CS733_WARNING);
     }
@@ -67,8 +73,8 @@ fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
     created
 }
 
-/// Prints each mount with its options. A mount that was already running has the options of its own start, which may not
-/// be the saved ones.
+/// Prints each mount with the options that its process runs with. A mount that was already running keeps the options of
+/// its own start, so this warns if they differ from those in `cluster.toml`.
 fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
     let wanted = &cluster.config.mount_options;
     let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
@@ -120,7 +126,7 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
     }
     if args.no_mount || !args.mount.is_empty() {
         let ids: Vec<_> = cluster.config.nodes.iter().map(|node| node.id).collect();
-        let wanted = mounts_of(&ids, &args.mount)?;
+        let wanted = checked_mounts(&ids, &args.mount)?;
         remount(&mut cluster, &wanted)?;
     }
     Ok(cluster)
@@ -128,6 +134,7 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
 
 /// Whether the arguments name ports that differ from those of an existing node.
 fn asks_for_other_ports(args: &StartArgs, node: &NodeConfig) -> bool {
+    // A node's port is a base port plus the node's id. A base port that is not given does not differ.
     let differs = |base: Option<u16>, address: Option<SocketAddr>| {
         base.zip(address).is_some_and(|(base, address)| u64::from(base) + node.id != u64::from(address.port()))
     };

@@ -1,4 +1,4 @@
-//! `keelfs cluster status`
+//! `keelfs cluster status`: a table of the nodes of a trial cluster, and warnings about what does not run.
 
 use crate::cli::args::DirArgs;
 use crate::cli::find;
@@ -13,11 +13,15 @@ use crate::monitor::health::leader;
 pub fn status(args: DirArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.dir)?;
     let mut reports = report(&cluster)?;
+
+    // A mount is dead if its process was killed. The nodes of a trial cluster do not watch their mounts, so the failure
+    // is added to their reports here.
     let dead = dead_mounts(&cluster);
     for report in reports.iter_mut().filter(|report| dead.iter().any(|(node, _)| *node == report.id)) {
         report.mount_failure = Some(DEAD_MOUNT.into());
     }
     output.show(&reports, || table(&reports))?;
+
     for (node, path) in dead {
         warn(&dead_mount_problem(&cluster, node, &path).to_string());
     }

@@ -1,4 +1,5 @@
-//! `keelfs cluster stop` and `keelfs cluster destroy`.
+//! `keelfs cluster stop` ends the mounts and then the nodes of a trial cluster. `keelfs cluster destroy` also deletes
+//! the cluster's data.
 
 use crate::cli::args::{DestroyArgs, DirArgs};
 use crate::cli::find;
@@ -49,6 +50,7 @@ fn confirm(cluster: &ClusterDir) -> ExitResult {
     match output::confirm(&format!("delete the cluster in {dir} with all its data?"))? {
         Some(true) => Ok(()),
         Some(false) => Err(ExitError::failed(format!("{dir} was not deleted"))),
+        // There is no terminal to ask.
         None => Err(ExitError::usage(format!("this deletes all data of the cluster in {dir}: confirm with --yes"))),
     }
 }
