@@ -66,9 +66,8 @@ impl CopyPath {
             None => Endpoint::Local(parse_local(bytes)?),
         };
 
-        // The parsed paths ignore a final `/` or `/.`, so look at the end of the argument itself. A colon separates
-        // like a slash here, so `/tmp/a:` counts as a directory, as `/tmp/a/` does.
-        let last_part = bytes.rsplit(|byte| matches!(byte, b'/' | b':')).next().unwrap_or_default();
+        // The parsed paths ignore a final `/` or `/.`, so look at the end of the argument itself.
+        let last_part = bytes.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_directory = matches!(last_part, b"" | b"." | b"..");
         let name = match &endpoint {
             _ if last_part == b"." => None,
@@ -127,5 +126,15 @@ mod tests {
         }
         assert_eq!([":/a/b", "b/", "a/../b"].map(name), [Some("b".into()), Some("b".into()), Some("b".into())]);
         assert_eq!([":/", ":/a/.", ".", "a/.", "a/..", "/"].map(name), [const { None }; 6]);
+    }
+
+    #[test]
+    fn a_colon_at_the_end_of_a_name_is_part_of_that_name() {
+        for (argument, name) in [("/tmp/a:", "a:"), (":/a:", "a:"), ("./d:.", "d:."), (":/d:..", "d:..")] {
+            let path = CopyPath::new(OsStr::new(argument)).unwrap();
+            assert!(!path.is_directory, "{argument}");
+            assert_eq!(path.name.as_deref(), Some(name.as_bytes()));
+        }
+        assert!(CopyPath::new(OsStr::new(":")).is_err(), "the root is written :/");
     }
 }
