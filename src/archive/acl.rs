@@ -1,8 +1,11 @@
 //! Converts access control lists between their text in archives and the bytes that Linux stores.
 //!
-//! The text is that of acl(5): an entry such as `user:1000:rw-` on each line. The stored form is a version, and then
-//! eight bytes for each entry: the tag and the permissions with 16 bits each, and the id with 32 bits, all in
-//! little-endian order. `fs/commands/acl.rs` reads that form.
+//! The text is that of acl(5), with one entry on each line. An entry such as `user:1000:rw-` has a *class*, an id, and
+//! permissions. Without the id, `user::rw-` applies to the owner of the file.
+//!
+//! The stored form is a version, and then eight bytes for each entry: the *tag* and the permissions with 16 bits each,
+//! and the id with 32 bits, all in little-endian order. The tag combines the class with whether the entry has an id.
+//! `fs/commands/acl.rs` reads that form.
 
 use super::record::number;
 use super::types::Result;
@@ -17,6 +20,7 @@ const NO_ID: u32 = u32::MAX;
 const PERMISSIONS: [(u8, char); 3] = [(4, 'r'), (2, 'w'), (1, 'x')];
 
 // The tags, which say to whom an entry applies.
+/// No valid entry has this tag.
 const NO_TAG: u8 = 0;
 const OWNER: u8 = 1;
 const NAMED_USER: u8 = 2;
@@ -47,6 +51,7 @@ struct Entry {
 }
 
 impl Entry {
+    /// The stored form. The tag and the permissions fit into their low bytes, so their high bytes are 0.
     fn encode(&self) -> [u8; ENTRY_BYTES] {
         let id = self.id.to_le_bytes();
         [self.tag, 0, self.permissions, 0, id[0], id[1], id[2], id[3]]
@@ -86,7 +91,8 @@ impl AclParser {
             }
         }
 
-        // Linux requires a mask in a list with named users or groups. If the mask is missing, add it as setfacl does.
+        // Linux requires a mask in a list with named users or groups. If the mask is missing, add it as setfacl does:
+        // with all permissions of the entries that the mask limits.
         let has_named = entries.iter().any(|entry| matches!(entry.tag, NAMED_USER | NAMED_GROUP));
         let has_mask = entries.iter().any(|entry| entry.tag == MASK);
         if has_named && !has_mask {
@@ -95,11 +101,13 @@ impl AclParser {
             entries.push(Entry { tag: MASK, permissions, id: NO_ID });
         }
 
+        // Linux requires the entries in the order of their tags.
         entries.sort_by_key(|entry| entry.tag);
         Ok(VERSION.into_iter().chain(entries.iter().flat_map(Entry::encode)).collect())
     }
 
-    /// GNU tar writes a name instead of the id, as in `user:ann:rw-`. bsdtar adds the id: `user:ann:rw-:1000`.
+    /// Parse one entry. `who`, the user or group, may be a name: GNU tar writes `user:ann:rw-`. bsdtar appends the id,
+    /// as in `user:ann:rw-:1000`, which is then used instead of the name. An entry without `who` may be `other:r--`.
     fn parse_entry(&mut self, line: &str) -> Result<Entry> {
         let invalid = || format!("its ACL has the invalid entry {line:?}");
         let parts: Vec<&str> = line.split(':').collect();
@@ -140,7 +148,8 @@ impl AclParser {
     }
 }
 
-/// Ask getent(1) for an id. It knows the users of a directory service even if this program is linked statically.
+/// Ask getent(1) for the id of a user or group. A statically linked program cannot look up the users of a directory
+/// service such as LDAP by itself, but getent can.
 fn getent_id(database: &str, name: &str) -> Option<u32> {
     let output = Command::new("getent").args(["--", database, name]).output().ok()?;
     // The line begins with `NAME:PASSWORD:ID:`.

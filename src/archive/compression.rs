@@ -1,7 +1,8 @@
 //! Compressed archives: gzip, zstd and xz.
 //!
-//! The name of a new archive chooses its compression: `a.tar.zst` gets zstd. An existing archive may come from a pipe,
-//! so its first bytes decide. Some other formats are recognized too, but only to name them in an error.
+//! For a new archive, its name chooses the compression: `a.tar.zst` gets zstd. An archive that is read may come from a
+//! pipe and have no name, so its first bytes, the *magic*, show the compression. Some other formats are recognized too,
+//! but only so that an error can name the program that handles them.
 
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
@@ -10,11 +11,12 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::Path;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
 
-/// The default of xz(1), 6, is several times slower, and saves only a few percent.
+/// The level of compression for xz. The default of xz(1), 6, is several times slower, and saves only a few percent.
 const XZ_PRESET: u32 = 3;
-/// The most memory for the decompression of xz, in KiB. Its highest preset needs 65 MiB.
+/// The most memory for the decompression of xz, in KiB: 2 GiB. A file of xz's highest preset needs only 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
-/// The largest window of zstd is 2 to this power, as with `zstd --long=31`. That is the limit of the library.
+/// A zstd decoder keeps a window of past data in memory. The largest window that is accepted is 2 to this power, as
+/// with `zstd --long=31`. That is the limit of the zstd library.
 const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -116,7 +118,7 @@ impl Write for Encoder<'_> {
     }
 }
 
-/// The content of a file that may be compressed.
+/// A reader of the decompressed input. An input without the magic of gzip, zstd or xz is passed through unchanged.
 pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
     const MAGIC_BYTES_MAX: u64 = 6;
     let mut magic = Vec::new();
@@ -125,11 +127,13 @@ pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Sen
     let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(magic.clone()).chain(input));
 
     Ok(match magic[..] {
+        // gzip
         [0x1f, 0x8b, 8, ..] => buffered(Frames::new(input, |input| Ok(GzDecoder::new(input)), GzDecoder::into_inner)?),
-        // The second pattern is a frame that decoders skip. The files of pzstd begin with such a frame.
+        // zstd. The second pattern is a frame that decoders skip, with which the program pzstd begins its files.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             buffered(Frames::new(input, open_zstd_frame, zstd::Decoder::finish)?)
         }
+        // xz
         [0xfd, b'7', b'z', b'X', b'Z', 0] => {
             let allows_several_streams = true;
             buffered(XzReader::new_mem_limit(input, allows_several_streams, XZ_MEMORY_KIB_MAX))
@@ -152,7 +156,10 @@ pub fn needs_too_much_memory(error: &io::Error) -> bool {
     }
 }
 
-/// Decodes one compressed stream after the other. Zeros may follow each: bsdtar pads what it writes into a pipe.
+/// Decodes an input that consists of several compressed streams, which zstd calls frames, one after the other.
+///
+/// Zeros may follow each stream, because bsdtar pads what it writes into a pipe. So each stream gets a decoder `D` of
+/// its own, which owns the input `R` until the stream ends. The zeros are skipped between two decoders.
 struct Frames<R, D> {
     /// `None`: the input has ended.
     decoder: Option<D>,

@@ -1,4 +1,4 @@
-//! The header: the block of 512 bytes that begins each member of a tar archive.
+//! The header: the block of 512 bytes that begins each *member* of a tar archive, such as a file or a directory.
 //!
 //! Its fields have fixed places. A text ends with a NUL unless it fills its field, and a number is written in octal
 //! digits: the mode 644 is `0000644\0`. One byte, the type flag, says what follows the header.
@@ -21,7 +21,9 @@ pub const LINK: Field = 157..257;
 const MAGIC: Field = 257..265;
 pub const MAJOR: Field = 329..337;
 pub const MINOR: Field = 337..345;
+/// The leading directories of a path that is too long for [`NAME`].
 const PREFIX: Field = 345..500;
+/// The value of [`MAGIC`] in ustar, the format of POSIX: `ustar`, a NUL, and the version `00`.
 const USTAR: &[u8] = b"ustar\x0000";
 
 pub struct Header(pub [u8; BLOCK_BYTES]);
@@ -55,7 +57,7 @@ impl Header {
         fits
     }
 
-    /// The block, with its checksum.
+    /// Fill in the checksum, and return the finished block.
     pub fn sealed(mut self) -> [u8; BLOCK_BYTES] {
         self.set_text(CHECKSUM, format!("{:06o}\0 ", self.sum(i64::from)).as_bytes());
         self.0
@@ -82,8 +84,8 @@ impl Header {
         before_nul(&self.0[field])
     }
 
-    /// The path of the member. ustar may keep its directory in a separate field, whose place GNU tar uses for other
-    /// things.
+    /// The path of the member. In ustar, a long path is split between [`PREFIX`] and [`NAME`]. GNU tar has another
+    /// magic, and keeps other things at the place of the prefix.
     pub fn name(&self) -> Vec<u8> {
         let prefix = self.text(PREFIX);
         if self.text(MAGIC) == b"ustar" && !prefix.is_empty() {
@@ -93,8 +95,8 @@ impl Header {
         }
     }
 
-    /// The number in a field; `None` if it is invalid. GNU tar writes a number that does not fit into octal digits in
-    /// binary, and marks that with the first bit.
+    /// The number in a field; `None` if it is invalid. If a number is too large for the field's octal digits, GNU tar
+    /// writes it in binary, and sets the first bit of the field to say so.
     pub fn number(&self, field: Field) -> Option<i64> {
         let bytes = &self.0[field];
         let is_binary = bytes[0] & 0x80 != 0;
@@ -106,9 +108,10 @@ impl Header {
     }
 }
 
-/// A big-endian number with a sign, which begins at the second bit.
+/// Parse a big-endian number in two's complement. The first bit only marks the field as binary, so the sign is the
+/// second bit.
 fn parse_binary(bytes: &[u8]) -> Option<i64> {
-    // The two shifts replace the first bit with the sign.
+    // Shift the marking bit out, and shift back with the sign extended.
     let mut number = i128::from((bytes[0] << 1) as i8 >> 1);
     for byte in &bytes[1..] {
         number = (number << 8) | i128::from(*byte);

@@ -1,11 +1,12 @@
-//! Interprets the headers of one member of an archive.
+//! Interprets the headers of one *member* of a tar archive: a file, a directory or a link.
 //!
-//! The fields of a tar header are small, so programs put further headers in front of it. For example, a path of 300
-//! bytes is in the record `path` of a pax extended header, or in a long name of GNU tar, and the header itself has only
-//! a part of that path. [`Headers`] holds all of them. A record overrides a long name, and both override the field.
+//! The fields of a tar header are small, so programs put further headers in front of it. For example, the field for the
+//! name has only the beginning of a path of 300 bytes. The whole path is in a preceding header: either in a `key=value`
+//! *record* of the pax format, or as a *long name* in the format of GNU tar. [`Headers`] holds all of these. A record
+//! overrides a long name, and both override the field.
 //!
-//! An archive may come from anywhere. So no path may lead out of the target, and the data of a file must lie within its
-//! size.
+//! An archive may come from anywhere. So no path may lead out of the directory into which the archive is restored, and
+//! the data of a file must lie within its size.
 
 use super::acl::AclParser;
 use super::flag;
@@ -24,7 +25,8 @@ const PATH_BYTES_MAX: usize = 1 << 20;
 /// A header, and what the headers before it add.
 pub struct Headers<'a> {
     pub header: &'a Header,
-    /// The records of the global and the extended headers. Of several with the same key, the last one counts.
+    /// The records that apply to all members, and then those of this member. Of several with the same key, the last one
+    /// counts.
     pub records: Vec<PaxRecord<'a>>,
     /// GNU tar's long name of the member.
     pub long_name: Option<Vec<u8>>,
@@ -63,6 +65,7 @@ impl Headers<'_> {
 
     /// The path of the member as the archive has it, without any check.
     pub fn name(&self) -> Vec<u8> {
+        // A file with holes may have a placeholder as its path, and its real path in `GNU.sparse.name`.
         if let Some(path) = self.value("GNU.sparse.name").or(self.value("path")) {
             return header::before_nul(path).to_vec();
         }
@@ -75,21 +78,25 @@ impl Headers<'_> {
         extended.unwrap_or(self.header.text(header::LINK))
     }
 
-    /// v7 marks a directory only by a slash at the end of its name.
+    /// Whether this is a directory in v7, the oldest format of tar, which marks it only by a slash at the end of its
+    /// name.
     fn is_old_directory(&self) -> bool {
         matches!(self.header.flag(), flag::OLD_FILE | flag::FILE) && self.name().ends_with(b"/")
     }
 
-    /// How many bytes follow the header. Old programs write a size for links and directories too, but no data.
+    /// How many bytes of data follow the header. Old programs write a size for links and directories too, but no data,
+    /// so that size is ignored. A hard link has data only if a record gives its size.
     pub fn stored_bytes(&self) -> Result<u64> {
         match self.header.flag() {
             flag::HARD_LINK if self.value("size").is_none() => Ok(0),
             flag::SYMLINK | flag::CHAR_DEVICE | flag::BLOCK_DEVICE | flag::DIRECTORY | flag::FIFO => Ok(0),
             _ if self.is_old_directory() => Ok(0),
+            // Parsing the size as `i64` refuses the sizes that no file can have.
             _ => self.integer::<i64>("size", header::SIZE).map(i64::unsigned_abs),
         }
     }
 
+    /// Find out whether the file has holes, and where its map is. GNU tar has had four formats for that.
     pub fn sparse_map(&self) -> Result<SparseMap> {
         if self.header.flag() == flag::GNU_SPARSE {
             return Ok(SparseMap::InHeader);
@@ -111,8 +118,8 @@ impl Headers<'_> {
         Ok(SparseMap::InRecords(map.collect::<Option<_>>().ok_or(DAMAGED)?))
     }
 
-    /// The content of a file, and the parts of the file that follow in the archive. `map` is the [map](SparseMap) of a
-    /// file with holes. The parts together must have `stored_bytes`.
+    /// The size and the holes of a regular file, and the ranges of the file whose bytes follow in the archive. `map` is
+    /// the [map](SparseMap) of a file with holes. Fails unless these ranges add up to `stored_bytes`.
     pub fn content(&self, map: Option<Vec<u64>>, stored_bytes: u64) -> Result<(Content, Vec<Segment>)> {
         let size = if map.is_some() { self.size_with_holes()? } else { stored_bytes };
         if size > FILE_BYTES_MAX {
@@ -125,13 +132,16 @@ impl Headers<'_> {
             return Err(DAMAGED.into());
         }
 
-        // A backup stores whole blocks. If these include parts of holes, a comment says exactly where the data is.
+        // `keelfs backup` extends the stored ranges to whole blocks. If they include zeros from holes, a comment says
+        // exactly where the data is.
         if let Some(exact) = self.value("comment").and_then(|comment| comment.strip_prefix(PIECES.as_bytes())) {
             content.segments = Some(segments(&numbers(exact)?, size)?);
         }
         Ok((content, parts))
     }
 
+    /// The real size of a file with holes. Format 1.0 has it in the record `GNU.sparse.realsize`, formats 0.0 and 0.1
+    /// in the record `GNU.sparse.size`, and the old format in a field of the header.
     fn size_with_holes(&self) -> Result<u64> {
         const OLD_REAL_SIZE: Field = 483..495;
         match self.value("GNU.sparse.realsize") {
@@ -140,7 +150,11 @@ impl Headers<'_> {
         }
     }
 
-    /// The kind of the member. `None`: it is a regular file, whose kind needs [`Headers::content`].
+    /// The kind of the member. `None`: it is a regular file, for which the caller must first read the map, and then
+    /// call [`Headers::content`].
+    ///
+    /// `is_increment` says that the archive is an incremental backup of keelfs. Only there does a directory's list of
+    /// names count, by which a restore finds the names that were deleted.
     pub fn kind_unless_file(&self, is_increment: bool) -> Result<Option<MemberKind>> {
         let kind = match self.header.flag() {
             _ if self.is_old_directory() => MemberKind::Directory { names: None },
@@ -194,7 +208,8 @@ impl Headers<'_> {
         })
     }
 
-    /// The extended attributes. An archive may have an attribute in several forms, of which the first one here counts.
+    /// The extended attributes. An archive may have the same attribute in up to three forms, which are read in turn. A
+    /// form is ignored if an earlier form has given the attribute.
     fn xattrs(&self, acl_parser: &mut AclParser) -> Result<Vec<(Bytes, Bytes)>> {
         // The form of GNU tar has the value as it is.
         let mut xattrs = Vec::new();
@@ -210,8 +225,8 @@ impl Headers<'_> {
             let Some(name) = xattr_name(record, "LIBARCHIVE.xattr.") else { continue };
             let is_new = names.insert(name.clone());
             if is_new {
-                let digits = record.value.split(|byte| *byte == b'=').next().unwrap_or_default();
-                let value = BASE64_STANDARD_NO_PAD.decode(digits).or(Err(DAMAGED))?;
+                let without_padding = record.value.split(|byte| *byte == b'=').next().unwrap_or_default();
+                let value = BASE64_STANDARD_NO_PAD.decode(without_padding).or(Err(DAMAGED))?;
                 xattrs.push((name, value.into()));
             }
         }
@@ -234,7 +249,8 @@ fn xattr_name(record: &PaxRecord, prefix: &str) -> Option<Bytes> {
     Some(record::unescaped(escaped).into())
 }
 
-/// Convert a name in an archive to a path within the target. As with tar, a `/` at its beginning is ignored.
+/// Convert a name in an archive to a relative path without `.` and `..`. As with tar, a `/` at its beginning is
+/// ignored.
 fn checked_path(name: &[u8]) -> Result<Vec<u8>> {
     if name.len() > PATH_BYTES_MAX {
         return Err(format!("the path has more than {PATH_BYTES_MAX} bytes"));
@@ -257,8 +273,10 @@ fn numbers(list: &[u8]) -> Result<Vec<u64>> {
     Ok(numbers.collect::<Option<_>>().ok_or(DAMAGED)?)
 }
 
-/// The segments of a map, which has offsets and lengths in turn. They must be in order, and within the file.
+/// The ranges in a map, which has offsets and lengths in turn. Empty ranges are dropped. The others must be in order,
+/// and lie within the `size` of the file.
 fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
+    // No number may be left over.
     let (pairs, []) = map.as_chunks() else { return Err(DAMAGED.into()) };
     let mut segments = Vec::new();
     let mut previous_end = 0;
@@ -273,8 +291,8 @@ fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Parse the names of a directory in an increment. Each name follows a letter, which is `D` for a directory, and ends
-/// with a NUL.
+/// Parse the list of a directory's names in an incremental backup. Each name follows a letter, and ends with a NUL. The
+/// letter is `D` for a directory, and `Y` or `N` for a file that the archive does or does not contain.
 fn decode_names(bytes: &[u8]) -> Result<Vec<ListedName>> {
     let names = bytes.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let listed = names.map(|name| match name.split_first() {

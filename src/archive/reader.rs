@@ -1,7 +1,18 @@
 //! Reads an archive as a stream of [items](Item), and verifies that the archive is complete.
 //!
-//! For example, an archive with a directory and a file of 2 MiB gives four items: the two members, and then the data of
-//! the file in two pieces of 1 MiB. The input may be a pipe, so the reader never seeks.
+//! A tar archive has a *member* for each name: a header of one block, and then the data. Further headers may come first
+//! and add to the member's header, mostly with *records* of the form `key=value`. The records of a *global header*
+//! apply to the whole archive. The reader combines all headers of a member into one item. For example, an archive with
+//! a directory and a file of 2 MiB gives four items: the two members, and then the data of the file in two pieces of
+//! 1 MiB. The input may be a pipe, so the reader never seeks.
+//!
+//! A *backup* is an archive that `keelfs backup` has written. It has two special global headers: its *start* says which
+//! backup it is, and its *end* has a checksum of all before it. An *increment* is a backup of only the changes since an
+//! earlier one.
+//!
+//! Of a file with holes, an archive stores only some ranges, its *parts*, and a *map* with the offset and the length of
+//! each part. A backup extends the parts to whole blocks, so they may include zeros from holes. The reader drops these
+//! zeros, so that the restored file has exactly the same holes.
 //!
 //! Invariants:
 //!
@@ -27,16 +38,17 @@ use xxhash_rust::xxh3::Xxh3;
 type Result<T, E = ReadError> = std::result::Result<T, E>;
 
 const UNENDED: &str = "it has no end mark, so it may be truncated";
+/// The advice that is added to each error in the archive of another program.
 const REPACK: &str = "if tar extracts it to a DIR, use `tar -c -C DIR . | keelfs restore - PATH`";
 const TRAILING: &str =
     "more data follows its end; restore one archive at a time, and name incremental backups with --then";
 
-/// The largest extended header, in bytes …
+/// The most bytes of records in one header.
 const RECORDS_BYTES_MAX: u64 = 16 << 20;
-/// … except that of a directory in an increment, which lists all its names: this is enough for four million of the
-/// longest ones.
+/// Replaces [`RECORDS_BYTES_MAX`] for a directory in an increment, which lists all its names in a record. This is
+/// enough for four million of the longest names.
 const LISTING_BYTES_MAX: u64 = 1 << 30;
-/// The most pieces of a file with holes.
+/// The most parts in the map of a file with holes.
 const PIECES_MAX: usize = 1 << 24;
 /// The records of global headers that apply to the members after them.
 const GLOBAL_KEYS: [&[u8]; 4] = [b"uid", b"gid", b"mtime", b"atime"];
@@ -57,9 +69,11 @@ pub struct Reader {
     input: Box<dyn Read + Send>,
     /// Which backup this is. `None`: another program has written the archive.
     pub start: Option<Start>,
-    /// Refuse an increment of GNU tar, which lacks the files that have not changed.
+    /// Set this if the archive is to replace a directory. The reader then refuses an incremental archive of GNU tar,
+    /// which lacks the files that have not changed.
     pub needs_all_files: bool,
-    /// The first header, if [`Reader::open`] has read it and found that it is not a global header.
+    /// [`Reader::open`] reads the first header to look for the start of a backup. If that header is not global, it
+    /// belongs to the first member, and waits here.
     first: Option<Header>,
     /// The checksum of the archive so far.
     hash: Box<Xxh3>,
@@ -68,9 +82,9 @@ pub struct Reader {
     /// The records with [`GLOBAL_KEYS`] from the global headers so far.
     globals: BTreeMap<Vec<u8>, Vec<u8>>,
     acl_parser: AclParser,
-    /// The ranges of the current file that the archive stores, as far as they were not read yet.
+    /// The parts of the current file, as far as they were not read yet. The offsets are those in the file.
     unread_parts: VecDeque<Segment>,
-    /// The ranges within `unread_parts` that are data. The other bytes there are zeros that stand for holes.
+    /// The ranges within `unread_parts` that are data. The other bytes of the parts are zeros from holes.
     unread_data: VecDeque<Segment>,
 }
 
@@ -147,6 +161,7 @@ impl Reader {
                 flag::GNU_LONG_NAME => long_name = Some(before_nul(&self.read_extension(&header)?).to_vec()),
                 flag::GNU_LONG_LINK => long_link = Some(before_nul(&self.read_extension(&header)?).to_vec()),
                 flag::GLOBAL => self.read_globals(&header)?,
+                // The label of the archive is skipped.
                 flag::GNU_LABEL => {
                     self.read_extension(&header)?;
                 }
@@ -162,7 +177,8 @@ impl Reader {
         }
     }
 
-    /// Whether no member follows this block: it is all zeros, or the end of a backup.
+    /// Whether no member follows this block. Usually the block is then all zeros. In the first format of backups, the
+    /// end came before the zeros, and the end is a backup's only global header after its start.
     fn ends_members(&self, header: &Header) -> bool {
         header.0 == [0; BLOCK_BYTES] || (header.flag() == flag::GLOBAL && self.is_backup())
     }
@@ -174,11 +190,14 @@ impl Reader {
 
     /// Remember those records of a global header that apply to the later members.
     fn keep_globals(&mut self, records: &[u8]) -> Result<()> {
-        // A backup whose start is damaged must not pass for the archive of another program, which has no checksum.
+        // This function is never called for the end of a recognized backup. So an end among these records belongs to a
+        // backup whose start is damaged. Such a backup must not pass for the archive of another program, because its
+        // checksum would then go unchecked.
         if comment::<End>(records, END)?.is_some() {
             return Err(DAMAGED.into());
         }
         for PaxRecord { key, value } in record::decode(records).ok_or(DAMAGED)? {
+            // These records are copied for each member, so long values are ignored.
             if GLOBAL_KEYS.contains(&key) && value.len() < BLOCK_BYTES {
                 self.globals.insert(key.to_vec(), value.to_vec());
             }
@@ -186,6 +205,7 @@ impl Reader {
         Ok(())
     }
 
+    /// Make the item for the member with these headers. Unless it is a regular file, its data is skipped.
     fn read_member(&mut self, headers: &Headers) -> Result<Item> {
         self.members_read += 1;
         let mut stored_bytes = headers.stored_bytes()?;
@@ -199,8 +219,10 @@ impl Reader {
         Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None))
     }
 
-    /// Fail if a directory lists a file with the letter `N`, which means that the archive lacks the file. The list is
-    /// in a record, or in the data of the member. The bytes that are read are subtracted from `stored_bytes`.
+    /// Fail if this member is a directory in an incremental archive of GNU tar, and the archive lacks one of its files.
+    ///
+    /// Such a directory lists its names, in a record or in the member's data. The letter `N` before a name marks a file
+    /// that the archive lacks. The bytes that are read of the data are subtracted from `stored_bytes`.
     fn refuse_gnu_increment(&mut self, headers: &Headers, stored_bytes: &mut u64) -> Result<()> {
         let is_in_data = headers.header.flag() == flag::GNU_DUMPDIR;
         let length = if is_in_data { RECORDS_BYTES_MAX.min(*stored_bytes) } else { 0 };
@@ -216,7 +238,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Read a regular file if it is small and has no holes. Of another one, read only the map.
+    /// Make the item for a regular file. A small file without holes is read completely. Of any other file, only the map
+    /// is read, and [`Reader::read_data`] then yields the data.
     fn read_file(&mut self, headers: &Headers, mut stored_bytes: u64) -> Result<Item> {
         let map = match headers.sparse_map()? {
             SparseMap::None => None,
@@ -246,16 +269,19 @@ impl Reader {
 
     // --- data
 
-    /// The next data of the current file. `None`: all of it was read, to the end of its last block.
+    /// The next piece of the current file's data. `None`: all data was read, and the input is at the next header.
     fn read_data(&mut self) -> Result<Option<Item>> {
         while let Some(part) = self.unread_parts.pop_front() {
-            // A part consists of data and of zeros that stand for holes. Read up to where the one gives way to the
-            // other.
+            // A part consists of data and of zeros from holes. Each round reads only one of the two.
             let data_in_part = self.unread_data.front().copied().filter(|data| data.offset < part.end());
             let length = match data_in_part {
+                // The next data lies outside of the stored parts.
                 Some(data) if data.offset < part.offset => return Err(DAMAGED.into()),
+                // The part begins with data.
                 Some(data) if data.offset == part.offset => data.length.min(part.length),
+                // The part begins with zeros, and data follows them.
                 Some(data) => data.offset - part.offset,
+                // The part has only zeros.
                 None => part.length,
             };
             let length = length.min(BODY_BYTES_MAX as u64);
@@ -270,6 +296,7 @@ impl Reader {
             }
         }
         self.skip_padding()?;
+        // Data that is still expected lies outside of the stored parts.
         if self.unread_data.is_empty() { Ok(None) } else { Err(DAMAGED.into()) }
     }
 
@@ -297,17 +324,20 @@ impl Reader {
         Err(too_many_pieces())
     }
 
-    /// Read a map in GNU's sparse format 1.0. Each line has a number: first the count of the pieces, and then the
-    /// offset and the length of each. The blocks of the map are subtracted from `stored_bytes`.
+    /// Read a map in GNU's sparse format 1.0. Each line has a number: first the count of the parts, and then the offset
+    /// and the length of each. The blocks of the map are subtracted from `stored_bytes`. Returns the map without the
+    /// count.
     fn read_map_before_data(&mut self, stored_bytes: &mut u64) -> Result<Vec<u64>> {
         let mut numbers = Vec::new();
         let mut line = Vec::new();
-        // The first number tells how many more there are.
+        // At first only the count is wanted, which then tells how many numbers follow. A line as long as a block is no
+        // number, and ends the loop with an error.
         let mut wanted = 1;
         while numbers.len() < wanted && line.len() < BLOCK_BYTES {
             *stored_bytes = stored_bytes.checked_sub(BLOCK_BYTES as u64).ok_or(DAMAGED)?;
             for byte in self.read_exactly(BLOCK_BYTES as u64)? {
                 if numbers.len() == wanted {
+                    // The rest of the block is padding.
                     break;
                 }
                 if byte != b'\n' {
@@ -329,7 +359,8 @@ impl Reader {
 
     // --- the end
 
-    /// Read what follows the members, from the block `first` on: zeros, and in a backup its end.
+    /// Read the rest of the input after the members, beginning with the block `first`. Only zeros may be there, and in
+    /// a backup exactly one end.
     fn read_end(&mut self, first: Header) -> Result<()> {
         if self.members_read == 0 {
             return Err("it contains no files".into());
@@ -351,9 +382,12 @@ impl Reader {
         if awaits_checksum { Err(Truncated) } else { Ok(()) }
     }
 
-    /// Read the end of a backup, and compare it with all that came before its header.
+    /// Read the end of a backup, whose header this is, and compare its checksum and its count of members with what was
+    /// read.
     fn verify_checksum(&mut self, header: &Header) -> Result<()> {
         let expected = End { members: self.members_read, checksum: format!("{:032x}", self.hash.digest128()) };
+        // The archive's checksum does not cover this header. So the header's own checksum must be exactly as the writer
+        // puts it there.
         let is_as_written = Header(header.0).sealed() == header.0;
         if !is_as_written || header.flag() != flag::GLOBAL {
             return Err(DAMAGED.into());
@@ -364,8 +398,10 @@ impl Reader {
         }
     }
 
-    /// The error for a block that follows the end. Usually another archive begins there. But the block may also be the
-    /// end of a backup whose start is damaged, which [`Reader::keep_globals`] refuses.
+    /// The error for a block that is not zero, after the archive should have ended.
+    ///
+    /// Usually another archive begins there. But if the start of a backup is damaged, the backup is read as the archive
+    /// of another program, and this block is its end. Reading the block as a global header fails in that case.
     fn trailing_error(&mut self, block: &[u8]) -> ReadError {
         let global = intact_header(block).filter(|header| header.flag() == flag::GLOBAL);
         let Some(header) = global else { return TRAILING.into() };
@@ -377,10 +413,10 @@ impl Reader {
 
     // --- bytes
 
-    /// Read the data of a header that describes the next member, or the archive.
+    /// Read the data of a header that is no member itself: its records, or a long name of GNU tar.
     fn read_extension(&mut self, header: &Header) -> Result<Vec<u8>> {
         let size = header.unsigned(header::SIZE).ok_or(DAMAGED)?;
-        // The first block shows which limit applies.
+        // A directory's list of names may be larger than other data, and the first block shows whether this is one.
         let mut data = self.read_exactly(size.min(BLOCK_BYTES as u64))?;
         let is_listing = self.is_increment() && begins_with_listing(&data);
         let limit = if is_listing { LISTING_BYTES_MAX } else { RECORDS_BYTES_MAX };
@@ -407,7 +443,7 @@ impl Reader {
         }
     }
 
-    /// Read one block, without adding it to the checksum.
+    /// Read one block, without adding it to the checksum. The checksum of a backup excludes the header of its end.
     fn read_block(&mut self) -> Result<Header> {
         Ok(Header(self.read_at_most(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
     }
@@ -452,7 +488,7 @@ fn intact_header(block: &[u8]) -> Option<Header> {
     block.try_into().map(Header).ok().filter(Header::is_intact)
 }
 
-/// Whether the first of these records lists the names of a directory.
+/// Whether the first of these records lists the names of a directory. A record begins with `LENGTH KEY=`.
 fn begins_with_listing(records: &[u8]) -> bool {
     let after_length = records.split(|byte| *byte == b' ').nth(1);
     after_length.is_some_and(|record| record.starts_with(b"GNU.dumpdir="))

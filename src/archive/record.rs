@@ -1,7 +1,8 @@
 //! The records of pax extended headers, and how numbers, times and names are written in them.
 //!
-//! A record is `LENGTH KEY=VALUE\n`, where the length counts the whole record: `12 uid=1000\n`. So a value may contain
-//! any byte.
+//! In a tar archive of the pax format, an extended header carries what does not fit into a file's ordinary header. Its
+//! data is a list of records. A record is `LENGTH KEY=VALUE\n`, where the length counts the whole record, including its
+//! own digits: `12 uid=1000\n`. The length tells where the record ends, so a value may contain any byte.
 
 use keelfs_fs::Timestamp;
 
@@ -16,8 +17,9 @@ pub struct PaxRecord<'a> {
 pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for PaxRecord { key, value } in records {
-        // The space, the equals sign, and the newline. The length includes its own digits.
+        // The 3 counts the space, the equals sign, and the newline.
         let rest = key.len() + value.len() + 3;
+        // The length includes its own digits. Begin with one digit, and repeat while the sum needs more.
         let mut length = rest + 1;
         while length != rest + length.to_string().len() {
             length = rest + length.to_string().len();
@@ -60,8 +62,8 @@ pub fn time(Timestamp { seconds, nanos }: Timestamp) -> String {
     match (seconds < 0, nanos) {
         (_, 0) => seconds.to_string(),
         (false, _) => format!("{seconds}.{nanos:09}"),
-        // `nanos` counts towards the future, but the digits after the point count away from 0. So -5 s and 6 ns are
-        // written as -4.999999994.
+        // In a timestamp, `nanos` is always added to `seconds`. In the text, the minus sign applies to the fraction
+        // too. So -5 s plus 6 ns is written as -4.999999994.
         (true, _) => format!("-{}.{:09}", (seconds + 1).unsigned_abs(), NANOS_PER_SECOND - nanos),
     }
 }
@@ -78,6 +80,7 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     digits.resize(9, b'0');
     let nanos = number(&digits)? as u32;
 
+    // As in `time`: the text -4.75 becomes -5 s plus 0.25 s.
     let (seconds, nanos) = match (is_negative, nanos) {
         (false, _) => (seconds, nanos),
         (true, 0) => (-seconds, nanos),
@@ -86,8 +89,8 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     Some(Timestamp { seconds: seconds.try_into().ok()?, nanos })
 }
 
-/// Escape the name of an attribute for the key of a record. The name may have any byte, but a key ends at the first
-/// `=`.
+/// Escape the name of an extended attribute, which becomes a part of a record's key. The name may have any byte, but a
+/// key ends at the first `=`.
 pub fn escaped(name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(name.len());
     for byte in name {
@@ -100,7 +103,7 @@ pub fn escaped(name: &[u8]) -> Vec<u8> {
     escaped
 }
 
-/// The reverse of [`escaped`], for any byte: GNU tar escapes only `%` and `=`, but bsdtar many more.
+/// The reverse of [`escaped`]. It decodes every `%XX`, because bsdtar escapes many more bytes than `%` and `=`.
 pub fn unescaped(key: &[u8]) -> Vec<u8> {
     percent_encoding::percent_decode(key).collect()
 }

@@ -1,4 +1,8 @@
-//! What an archive contains.
+//! What a tar archive contains, apart from how it is encoded.
+//!
+//! An archive is a sequence of [members](Member), one for each name. A *backup* is an archive that `keelfs backup` has
+//! written. It also has a [`Start`] and an [`End`], which are stored as comments, so that other programs ignore them.
+//! An *increment* is a backup with only the changes since an earlier one.
 
 use super::header::BLOCK_BYTES;
 use bytes::Bytes;
@@ -6,16 +10,17 @@ use keelfs_fs::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The format that this build writes, and the newest that it reads.
+/// The version of the layout of backups that this build writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
 /// How the comment with the [`Start`] of a backup begins.
 pub const START: &str = "keelfs backup ";
 /// How the comment with the [`End`] of a backup begins.
 pub const END: &str = "keelfs end ";
-/// How the comment of a file begins whose holes are not whole blocks. The offset and the length of each piece of data
-/// follow, separated by commas.
+/// How the comment with the exact ranges of a file's data begins. A backup stores data in [whole
+/// blocks](Content::blocks), so a file needs this comment if a hole begins or ends within a block. The offset and the
+/// length of each range follow, separated by commas.
 pub const PIECES: &str = "keelfs data ";
-/// How the key of a record with an extended attribute begins.
+/// An extended attribute is stored in a `key=value` record of the member's header. The key is this prefix and the name.
 pub const XATTR: &str = "SCHILY.xattr.";
 
 /// The error says why an archive cannot be read.
@@ -33,15 +38,15 @@ pub struct Start {
     pub entry: u64,
     /// Set in an increment, which contains only what the log entries after this one have changed.
     pub since: Option<u64>,
-    /// A snapshot was saved, so the archive lacks the files that expire. Earlier releases ignore this field, and the
-    /// fields below.
+    /// A snapshot was saved, so the archive lacks the files that expire: snapshots leave these out. Earlier releases
+    /// ignore this field, and the fields below.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_snapshot: bool,
     /// The disk of a stopped node was saved. The cluster may never have committed the last entries of that node, so no
     /// increment can follow this backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_disk: bool,
-    /// The cluster's schedules, if the whole tree was saved.
+    /// The schedules by which the cluster takes snapshots, if the whole tree was saved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<SavedSchedule>,
 }
@@ -57,6 +62,7 @@ pub struct SavedSchedule {
 /// The last thing in a backup, which proves that the backup is complete and intact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
+    /// The number of members in the backup.
     pub members: u64,
     /// The XXH3-128 of all earlier bytes, in hexadecimal.
     pub checksum: String,
@@ -80,7 +86,8 @@ pub struct Member {
 pub enum MemberKind {
     /// A regular file. Its data follows in the archive.
     File(Content),
-    /// In an increment, `names` lists all entries of the directory.
+    /// In an increment, `names` lists all entries of the directory, so that a restore can delete the others. In other
+    /// archives, it is `None`.
     Directory {
         names: Option<Vec<ListedName>>,
     },
@@ -115,7 +122,7 @@ pub struct Content {
     pub segments: Option<Vec<Segment>>,
 }
 
-/// A range of bytes in a file.
+/// A range of bytes in a file. It has nothing to do with the segments of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     pub offset: u64,
@@ -138,8 +145,8 @@ impl Content {
         }
     }
 
-    /// The parts of the file that a backup contains: the data, extended to whole blocks, because GNU tar expects each
-    /// part to begin a new block. Parts that then touch or overlap are joined.
+    /// The ranges of the file that a backup stores: the ranges of data, extended to whole blocks of the archive (512
+    /// bytes), because GNU tar expects each range to begin a new block. Ranges that then touch or overlap are joined.
     pub fn blocks(&self) -> Vec<Segment> {
         let mut blocks: Vec<Segment> = Vec::new();
         for data in self.data() {

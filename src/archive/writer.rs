@@ -1,8 +1,12 @@
-//! Writes a backup in the pax format.
+//! Writes a backup as a tar archive in the pax format. GNU tar and bsdtar must be able to extract the result.
 //!
-//! A value goes into its field of the header if it fits, and otherwise into a record of an extended header. For
-//! example, the field for the name has 100 bytes, so a longer path becomes the record `path`. Times, attributes and
-//! holes always need records. GNU tar and bsdtar must be able to extract the result.
+//! Each name becomes a *member*: a header with fields of fixed size, and then the data. A value that does not fit into
+//! its field goes into a `key=value` *record* of an *extended header*, which precedes the member's own header. For
+//! example, the field for the name has 100 bytes, so a longer path becomes the record `path`. Exact times, extended
+//! attributes and holes always need records.
+//!
+//! A backup begins with a [`Start`], which says which backup it is, and finishes with an [`End`], which has a checksum.
+//! Both are comments in *global headers*, which belong to no member, so other programs ignore them.
 
 use super::acl;
 use super::flag;
@@ -14,7 +18,7 @@ use serde::Serialize;
 use std::io::{self, Write};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The longest list of the exact pieces of a file, in bytes. bsdtar refuses extended headers above 1 MiB.
+/// The longest comment with the exact ranges of a file's data, in bytes. bsdtar refuses extended headers above 1 MiB.
 const PIECES_BYTES_MAX: usize = 768 << 10;
 
 /// Writes one archive. Call [`Writer::member`] for each name. After a regular file, [write](Writer::write) its
@@ -65,19 +69,21 @@ impl<'a> Writer<'a> {
 
     /// Write the end, without which the archive is not valid.
     pub fn finish(mut self) -> io::Result<()> {
+        // Two blocks of zeros end a tar archive, so other programs never read the comment after them.
         self.write(&[0; 2 * BLOCK_BYTES])?;
         let end = End { members: self.members, checksum: format!("{:032x}", self.hash.digest128()) };
         self.comment(END, &end)
     }
 
-    /// Write a global header whose comment is the mark, and then the value as JSON.
+    /// Write a global header with one comment: the text `mark`, and then the value as JSON.
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {
         let text = format!("{mark}{}", serde_json::to_string(value)?);
         let record = record::encode([PaxRecord { key: b"comment", value: text.as_bytes() }]);
         self.extended(flag::GLOBAL, &record)
     }
 
-    /// Write a header that describes the next member or the archive, and its data.
+    /// Write a header that is no member itself, and its data: records, or a long name in the format of GNU tar. The
+    /// name and the mode in such a header are only conventional.
     fn extended(&mut self, type_flag: u8, data: &[u8]) -> io::Result<()> {
         let is_pax = matches!(type_flag, flag::EXTENDED | flag::GLOBAL);
         let mut header = Header::new(type_flag);
@@ -95,9 +101,10 @@ struct Encoded {
     header: Header,
     /// The records of the extended header.
     records: Vec<u8>,
-    /// The names that need a header of GNU tar, each with the type flag of that header.
+    /// The long paths and link targets that cannot go into records (see [`Encoded::set_text`]). Each gets a header of
+    /// its own in the format of GNU tar, with the type flag that is given here.
     long_names: Vec<(u8, Vec<u8>)>,
-    /// Where a file with holes has data. Empty for other members.
+    /// For a file with holes: the encoded list of the ranges that are stored, which precedes the data. Otherwise empty.
     map: Vec<u8>,
 }
 
@@ -146,8 +153,8 @@ impl Encoded {
         self.set_text(header::LINK, "linkpath", flag::GNU_LONG_LINK, target);
     }
 
-    /// Store a text in a field. A text that is too long also goes into a record with this key, or into a header of GNU
-    /// tar with this flag.
+    /// Store a text in a field, as far as it fits. A text that is too long is also stored completely: in a record with
+    /// this `key`, or in a separate header with the type `gnu_flag`.
     fn set_text(&mut self, field: Field, key: &str, gnu_flag: u8, text: &[u8]) {
         if text.len() > field.len() {
             // Readers convert a record from UTF-8 to their locale, and fail if they cannot. So only ASCII goes there.
@@ -160,7 +167,8 @@ impl Encoded {
         self.header.set_text(field, text);
     }
 
-    /// Store the size and the holes of a file. A file with holes may get another `name` for its header.
+    /// Store the size and the holes of a file. For a file with holes, this may replace `name`, the path that goes into
+    /// the member's header.
     fn set_content(&mut self, content: &Content, name: &mut Vec<u8>) {
         let blocks = content.blocks();
         let stored: u64 = blocks.iter().map(|block| block.length).sum();
@@ -168,8 +176,9 @@ impl Encoded {
             self.map = encode_map(&blocks, content.size);
             self.add("GNU.sparse.major", "1");
             self.add("GNU.sparse.minor", "0");
-            // A program that does not know this format extracts the map and the data as one file. It must not give that
-            // file the real name.
+            // A program that does not know this sparse format extracts the map and the data as one file. That garbled
+            // file should not get the real name, so the header has a placeholder, and a record has the real name. This
+            // works only for ASCII, as in `set_text`.
             if name.is_ascii() {
                 let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
                 self.add("GNU.sparse.name", real_name);
@@ -177,7 +186,8 @@ impl Encoded {
             self.add("GNU.sparse.realsize", content.size.to_string());
         }
 
-        // If the blocks include parts of holes, a comment says exactly where the data is.
+        // The stored blocks may include zeros from holes. A comment then says exactly where the data is, so that keelfs
+        // can restore the same holes. If the comment would be too long, these zeros are restored as data.
         if let Some(segments) = content.segments.as_ref().filter(|segments| **segments != blocks) {
             let pieces: Vec<_> = segments.iter().map(|piece| format!("{},{}", piece.offset, piece.length)).collect();
             let comment = format!("{PIECES}{}", pieces.join(","));
@@ -190,15 +200,17 @@ impl Encoded {
 
     fn set_attributes(&mut self, member: &Member) {
         self.header.set_number(header::MODE, member.mode.into());
+        // The field cannot hold a time before 1970 or a fraction of a second. The record `mtime` below can.
         self.header.set_number(header::MTIME, member.mtime.seconds.try_into().unwrap_or(0));
         self.set_number(header::UID, "uid", member.uid.into());
         self.set_number(header::GID, "gid", member.gid.into());
-        // A hard link gets the exact times too, because some programs set the times of its file again.
+        // Even a hard link gets these records, because some programs apply the times of a link to its file again.
         self.add("mtime", record::time(member.mtime));
         self.add("atime", record::time(member.atime));
 
         for (name, value) in &member.xattrs {
-            // An access list is stored twice: as text, and like any other attribute.
+            // An access list is stored twice: as the text that tar programs use for such lists, and like any other
+            // attribute.
             if let Some(kind) = AclKind::named(name)
                 && let Some(text) = acl::text(value)
             {
@@ -237,8 +249,9 @@ fn encode_map(segments: &[Segment], size: u64) -> Vec<u8> {
     map
 }
 
-/// The value of `GNU.dumpdir`. Each name follows a letter for its type, and ends with a NUL. Another NUL ends the list.
-/// GNU tar expects the names in sorted order.
+/// The value of the record `GNU.dumpdir`, in which a directory of an incremental backup lists its names. Each name
+/// follows a letter, `D` for a directory and otherwise `Y`, and ends with a NUL. Another NUL ends the list. The caller
+/// has sorted the names, as GNU tar expects.
 fn encode_names(names: &[ListedName]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for ListedName { name, is_directory } in names {
