@@ -1,11 +1,12 @@
 //! The rules of the nightly backup: when a backup is due, which archive it continues, and which archives are deleted.
 //!
-//! A timer starts a run each night. The run adds an increment to the newest chain in the [directory](super::series), or
-//! begins a new chain with a full backup. With `--increments 6`, for example, every seventh archive is a full backup.
-//! Afterwards, the run deletes the chains that are no longer needed.
+//! A timer starts a run each night. The run adds an *increment* (an incremental backup) to the newest chain in the
+//! [directory of backups](super::series), or begins a new chain with a full backup. With `--increments 6`, for example,
+//! every seventh archive is a full backup. Afterwards, the run deletes the chains that are no longer needed. The
+//! settings for all this are a [`Plan`].
 //!
-//! Decision: each run reads the whole chain that it continues. So the full backup is read again each night, but nothing
-//! less shows that the new archive can be restored.
+//! Decision: before a run adds an increment, it verifies the whole chain, because the increment can be restored only if
+//! all archives before it are intact. Cost: the full backup is read again each night.
 
 mod plan;
 mod pruning;
@@ -29,22 +30,25 @@ use uuid::Uuid;
 /// The tree that is to be saved.
 pub struct Subject {
     pub cluster: Uuid,
-    /// As in [`Start::path`](crate::archive::Start::path).
+    /// The directory that is saved, in the form of [`Start::path`](crate::archive::Start::path).
     pub path: String,
-    /// What the cluster knows of earlier nightly backups.
+    /// What the cluster has recorded of each machine's nightly backup, such as the name of its last archive.
     pub records: Records,
 }
 
 impl Plan {
-    /// Whether this archive is so new that no backup is due yet. That holds for five sixths of the interval, because a
-    /// timer may fire a little earlier than the night before.
+    /// Whether this archive is so new that no backup is due yet. A timer may fire a little earlier than the night
+    /// before, so an archive counts as recent only for five sixths of the interval. If the archive's time is in the
+    /// future, its distance from `now` counts as its age.
     pub fn is_recent(&self, archive: &Archive, now: SystemTime) -> bool {
         let age = now.duration_since(archive.time).unwrap_or_else(|ahead| ahead.duration());
         age < Duration::from_secs(self.every_seconds) / 6 * 5
     }
 
-    /// The archive that the next one continues. `None`: a full backup is due. The error says why the newest chain
-    /// must end early.
+    /// Find the archive on which the next increment builds: the last one of the newest chain.
+    ///
+    /// `Ok(None)`: a full backup is due, because there is no chain, or the newest chain has all its increments. `Err`:
+    /// the newest chain cannot be continued, for the reason given, so a new chain must begin early.
     pub fn base(&self, series: &Series, subject: &Subject, progress: Progress) -> Result<Option<PathBuf>, String> {
         let Some(chain @ [.., last]) = series.chains().pop() else { return Ok(None) };
         let has_all_increments = chain.len() > self.increments as usize;
@@ -54,12 +58,16 @@ impl Plan {
 
         let shown = last.path.display();
         let start = start_of(&last.path).map_err(|why| format!("cannot verify {shown}: {why}"))?;
+        // `keelfs recover` gives a cluster a new id. The archives of an unrelated cluster are left to `check_cluster`.
         if start.cluster != subject.cluster {
             return Err(format!("{shown} was made before `keelfs recover`"));
         }
         if start.path != subject.path {
             return Err(format!("{shown} is a backup of {}, not of {}", start.path, subject.path));
         }
+
+        // An increment is valid only if the cluster's log contains all entries that the last archive reflects. The
+        // archive was recorded after it was written, so a log with that record contains these entries.
         let is_recorded = subject.records.0.values().any(|record| record.made == Some(last.name()));
         if !is_recorded {
             return Err(format!(
@@ -72,8 +80,10 @@ impl Plan {
     }
 }
 
-/// Fail if the newest readable archive is of another cluster, unless this cluster was recovered from that one. After a
-/// disaster, the backups of an empty new cluster must not push out the only copies of the files.
+/// Fail if the newest readable archive is of another cluster, unless `cluster` was recovered from that other one.
+///
+/// After a disaster, the directory may hold the only copies of the files. If an empty new cluster added its backups
+/// there, these copies would soon be deleted as old chains.
 pub fn check_cluster(series: &Series, cluster: Uuid) -> Result {
     let newest = series.archives.iter().rev().find_map(|archive| start_of(&archive.path).ok());
     let is_unrelated = |saved: &Uuid| *saved != cluster && !lineage::supersedes(cluster, *saved);

@@ -1,4 +1,4 @@
-//! The settings of the nightly backup of one machine.
+//! The settings of the nightly backup of one machine, and the rule for when a backup is overdue.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ pub struct Plan {
     pub directory: PathBuf,
     /// How many chains are kept.
     pub keep: u32,
-    /// How many increments follow each full backup.
+    /// How many incremental backups follow each full backup.
     pub increments: u32,
     /// The interval between two backups.
     pub every_seconds: u64,
@@ -23,16 +23,18 @@ pub struct Plan {
 impl Plan {
     pub(crate) const INCREMENTS_MAX: u32 = 500;
 
-    /// These settings with as many increments as possible, for postponing a full backup. `--increments 0` stays,
-    /// because its user relies on archives that are complete by themselves.
+    /// These settings, but with the most incremental backups that a chain may have. A run whose full backup has failed
+    /// uses them to continue the newest chain instead.
+    ///
+    /// `--increments 0` is not raised, because its user relies on each archive being complete by itself.
     pub(crate) fn with_longest_chains(&self) -> Plan {
         let increments = if self.increments == 0 { 0 } else { Plan::INCREMENTS_MAX };
         Plan { directory: self.directory.clone(), increments, ..*self }
     }
 }
 
-/// Whether a backup of this time is neither overdue, nor far in the future. It is overdue after one and a half
-/// intervals.
+/// Whether a backup that was made at `time` is still new enough. It is overdue after one and a half intervals. A time
+/// that is further in the future than clocks may differ is not accepted either.
 pub fn is_on_time(time: SystemTime, every_seconds: u64, now: SystemTime) -> bool {
     match now.duration_since(time) {
         Ok(age) => age <= Duration::from_secs(every_seconds).saturating_mul(3) / 2,

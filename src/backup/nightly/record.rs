@@ -1,9 +1,14 @@
-//! What the cluster knows of the nightly backup of each machine: a record in an extended attribute of the root.
+//! What the cluster knows of nightly backups.
 //!
-//! Records serve `keelfs status`, and they prove that an archive is of the cluster's history: a record is written
-//! after its archive, so a log that has the record also has all entries that the archive reflects.
+//! Each machine that makes nightly backups keeps a *record* of them in an extended attribute of the root directory. The
+//! records have two uses:
 //!
-//! Records describe the cluster, not its files. So backups omit them, and restores keep those of their target.
+//! * `keelfs status` reads them to report backups that have failed or are overdue.
+//! * They show whether an incremental backup may continue an archive. If the nodes' disks have returned to an older
+//!   state, the log lacks entries that the archive reflects. A record is written after its archive, so a log in which a
+//!   record names the archive has all these entries.
+//!
+//! Records describe the cluster, not its files. So backups omit them, and a restore of the root keeps the present ones.
 
 use super::plan::{CLOCK_MARGIN, Plan, is_on_time};
 use crate::client::Client;
@@ -19,7 +24,9 @@ use std::time::SystemTime;
 /// The state of one machine's nightly backup. It is stored as JSON, so a new field needs a default.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NightlyRecord {
+    /// Where the machine puts its archives.
     pub directory: PathBuf,
+    /// The interval between two backups.
     pub every_seconds: u64,
     /// When the machine began to use the directory.
     pub since: SystemTime,
@@ -48,17 +55,21 @@ impl Records {
         Ok(Records::parse(&client.ask(ask::details(Ino::ROOT)).await?.xattrs))
     }
 
-    /// Whether the newest backup in this record's directory is not on time. Machines with the same directory stand in
-    /// for each other, so their backups count too, unless their times are far in the future.
+    /// Whether the newest backup in this record's directory is too old, or has a time far in the future.
+    ///
+    /// Several machines may write to one shared directory. So the newest backup is sought in all records with that
+    /// directory, ignoring times far in the future. If no such backup is known, the record's own newest backup decides,
+    /// or else the time at which the machine began to use the directory.
     pub fn is_overdue(&self, record: &NightlyRecord, now: SystemTime) -> bool {
-        let partners = self.0.values().filter(|other| other.directory == record.directory);
-        let newest = partners.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
-        let reference = newest.or(record.newest).unwrap_or(record.since);
-        !is_on_time(reference, record.every_seconds, now)
+        let of_directory = self.0.values().filter(|other| other.directory == record.directory);
+        let newest = of_directory.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
+        let deciding_time = newest.or(record.newest).unwrap_or(record.since);
+        !is_on_time(deciding_time, record.every_seconds, now)
     }
 }
 
-/// Change the record of a machine. With another directory, the record begins anew.
+/// Apply `change` to the record of a machine, and store the result. If the machine has no record, or `plan` names
+/// another directory than the record does, `change` gets a new record.
 pub async fn update(
     client: &Client,
     machine: &str,
@@ -78,7 +89,7 @@ pub async fn remove(client: &Client, machine: &str) -> Result<(), Failure> {
     client.run(Command::RemoveXattr { ino: Ino::ROOT, name: attribute(machine) }).await
 }
 
-/// Give a directory the records among these attributes.
+/// Set those of these extended attributes that are records on the directory `ino`.
 pub async fn copy(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
     for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
         client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
