@@ -1,20 +1,23 @@
-//! Finds the databases that a replacement would damage.
+//! Finds the running databases in and above the *target* of a restore, which is the path that the restore replaces.
 //!
 //! Suppose that a restore replaces the directory of a running PostgreSQL. The server opens its files by name, so it
-//! writes its cached pages into the restored files, at the latest when it shuts down.
+//! writes its cached pages into the restored files, at the latest when it shuts down. That damages the restored
+//! database, so the restore is refused.
 //!
-//! Open files do not reveal such a server: an idle PostgreSQL has none. So this module looks for what keeps a second
-//! server out of the directory: a lock, or a pid file. That works with scoped certificates, and with mounts of all
-//! releases.
+//! Asking the mounts for their open files would not reveal such a server: an idle PostgreSQL has none. But a server
+//! keeps a second server out of its directory, with a lock or a pid file, and this module looks for those. That needs
+//! only ordinary queries, so it also works with a scoped certificate, and with mounts of all releases.
 
-use super::journals::SUFFIXES;
+use super::journals::JOURNAL_SUFFIXES;
 use crate::client::{Client, Error, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LockMode, LockOwner, LockRange, Refusal, RestoreStep, SessionId};
 use crate::proxy::{Failure, ask};
 use std::collections::BTreeMap;
 
+/// PostgreSQL creates this file when it starts, and removes it when it shuts down.
 const PID_FILE: &str = "postmaster.pid";
-/// The file that a server locks, and a name beside it that tells its directory from others.
+/// Pairs of names: a file that a server locks, and a name in the same directory that confirms that the directory
+/// belongs to that server.
 const LOCK_FILES: [[&str; 2]; 5] = [
     // MySQL and MariaDB
     ["ibdata1", "mysql"],
@@ -28,9 +31,9 @@ const LOCK_FILES: [[&str; 2]; 5] = [
 ];
 /// DuckDB, LMDB, etcd and InfluxDB 2 lock files with these endings.
 const LOCKED_ENDINGS: [&str; 4] = [".duckdb", ".mdb", ".wal", ".bolt"];
-/// InfluxDB 1 and Redis have these names, and lock nothing.
+/// InfluxDB 1 and Redis have these names in their directories, and lock nothing. So it is unknown whether they run.
 const UNLOCKED_NAMES: [&str; 3] = ["wal", "appendonlydir", "dump.rdb"];
-/// A server only reads such files of its directory.
+/// Files with these endings hold settings. A server only reads them, so they may be restored while it runs.
 const SETTINGS_ENDINGS: [&str; 2] = [".conf", ".cnf"];
 
 /// Entries of one directory, by name.
@@ -39,9 +42,9 @@ type Entries = BTreeMap<Vec<u8>, Attributes>;
 /// The databases in a target, and around it.
 #[derive(Default)]
 pub struct Databases {
-    /// For each database that runs, a sentence that says how that shows.
+    /// For each database that runs: a sentence for the user with the evidence, such as the locked file.
     pub running: Vec<String>,
-    /// The directories of the databases that may or may not run.
+    /// The directories that look like those of databases, but show no sign of whether the database runs.
     pub doubtful: Vec<TreePath>,
 }
 
@@ -52,8 +55,8 @@ impl Databases {
         let failed = |failure| Error::call("look for databases in", target, &failure);
         let Some(top) = client.find(target).await.map_err(failed)? else { return Ok(databases) };
         databases.look_above(client, target).await.map_err(failed)?;
-        // A doubtful database counts only in the target's own directory. Further up, a mere name such as `wal` would
-        // make every restore doubtful.
+        // Of the doubtful directories above the target, only the target's parent counts. Otherwise one name such as
+        // `wal` in the root would make every restore doubtful.
         let parent = target.split().map(|(parent, _)| parent);
         databases.doubtful.retain(|directory| Some(directory) == parent.as_ref());
         if top.kind == FileKind::Directory {
@@ -62,15 +65,15 @@ impl Databases {
         Ok(databases)
     }
 
-    /// Fails if a database runs. `force`: the name of the option that overrides this.
+    /// Fail if a database runs. `force` is the name of the option that skips this check, for the advice in the error.
     pub fn check(&self, target: &TreePath, force: &str) -> Result {
-        let Some(sign) = self.running.first() else { return Ok(()) };
+        let Some(evidence) = self.running.first() else { return Ok(()) };
         let others = match self.running.len() - 1 {
             0 => String::new(),
             count => format!(" (further databases: {count})"),
         };
         let why = format!(
-            "{sign}{others}. A running database can damage the restored files, so nothing was changed. Stop the \
+            "{evidence}{others}. A running database can damage the restored files, so nothing was changed. Stop the \
              database, and repeat the restore. If it has crashed and does not run, add {force}"
         );
         Err(Error::other(why).during("restore", target))
@@ -84,9 +87,10 @@ impl Databases {
         }
         let Some((_, own_name)) = target.split() else { return Ok(()) };
 
-        // In the target's own directory, the target itself and its journals are looked up too.
+        // The target may itself be a database in one file, so in its parent, its own name and those of its journals are
+        // looked up too. The loop empties `names` each time, so the directories further up get only the fixed names.
         let mut names = vec![own_name.to_vec()];
-        names.extend(SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
+        names.extend(JOURNAL_SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
         let mut at = target.clone();
         while let Some((directory, _)) = at.split() {
             names.extend(LOCK_FILES.as_flattened().iter().map(|name| name.as_bytes().to_vec()));
@@ -98,12 +102,13 @@ impl Databases {
         Ok(())
     }
 
-    /// Examine the directory `top` and all below it, except the hidden directories of restores.
+    /// Examine the target, whose inode is `top`, and all directories below it. The hidden directories in which restores
+    /// build their trees are skipped.
     async fn look_below(&mut self, client: &Client, target: &TreePath, top: Ino) -> Result<(), Failure> {
-        let mut left = vec![(target.clone(), top)];
-        while let Some((directory, ino)) = left.pop() {
+        let mut unvisited = vec![(target.clone(), top)];
+        while let Some((directory, ino)) = unvisited.pop() {
             let listed = match client.entries(ino, usize::MAX).await {
-                // A program has deleted it meanwhile.
+                // A program has deleted the directory since its parent was listed.
                 Err(Failure::Refused(Refusal::NoSuchInode)) => continue,
                 listed => listed?,
             };
@@ -111,7 +116,7 @@ impl Databases {
                 listed.into_iter().map(|entry| (entry.name.as_bytes().to_vec(), entry.attributes)).collect();
             for (name, found) in &entries {
                 if found.kind == FileKind::Directory && !name.starts_with(RestoreStep::HIDDEN.as_bytes()) {
-                    left.push((directory.join(name), found.ino));
+                    unvisited.push((directory.join(name), found.ino));
                 }
             }
             self.examine(client, &directory, &entries).await?;
@@ -119,10 +124,10 @@ impl Databases {
         Ok(())
     }
 
-    /// Add the database of this directory, if these entries show one.
+    /// Add this directory to `running` or to `doubtful` if its entries show a database.
     async fn examine(&mut self, client: &Client, directory: &TreePath, entries: &Entries) -> Result<(), Failure> {
         for (name, file) in entries {
-            if file.kind != FileKind::File || !is_locked_by_database(name, entries) {
+            if file.kind != FileKind::File || !is_database_file(name, entries) {
                 continue;
             }
             if has_lock(client, file.ino).await? {
@@ -132,7 +137,8 @@ impl Databases {
         }
 
         let pid_file = entries.get(PID_FILE.as_bytes());
-        // A restored pid file keeps its old modification time. A server that starts creates the file again.
+        // A pid file shows a running server only if a server has created it. An earlier restore may have created it
+        // instead, and has then given it a modification time before its time of birth.
         if pid_file.is_some_and(|file| file.mtime >= file.btime) {
             self.running
                 .push(format!("PostgreSQL has not shut down, as {} shows", directory.join(PID_FILE.as_bytes())));
@@ -159,9 +165,9 @@ async fn look_up(client: &Client, directory: &TreePath, names: Vec<Vec<u8>>) -> 
     Ok(entries)
 }
 
-/// Whether a lock on this entry would be that of a database.
-fn is_locked_by_database(name: &[u8], entries: &Entries) -> bool {
-    let has_journal = SUFFIXES.iter().any(|suffix| entries.contains_key(&[name, suffix.as_bytes()].concat()));
+/// Whether a database would lock the file with this name, judging by the name and the other `entries` of its directory.
+fn is_database_file(name: &[u8], entries: &Entries) -> bool {
+    let has_journal = JOURNAL_SUFFIXES.iter().any(|suffix| entries.contains_key(&[name, suffix.as_bytes()].concat()));
     let is_lock_file =
         LOCK_FILES.iter().any(|[lock, marker]| name == lock.as_bytes() && entries.contains_key(marker.as_bytes()));
     has_journal || is_lock_file || LOCKED_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
@@ -169,9 +175,12 @@ fn is_locked_by_database(name: &[u8], entries: &Entries) -> bool {
 
 /// Whether any program has a lock on the file, with `fcntl` or with `flock`.
 async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
+    // Ask what would conflict with an exclusive lock on the whole file. No client has the session 0, so the locks of
+    // all programs conflict, whichever number the owner has.
+    let no_session = SessionId(0);
     let whole = LockRange { start: 0, end: u64::MAX };
     for owner in [LockOwner::Posix(0), LockOwner::Flock(0)] {
-        match client.ask(ask::test_lock(file, SessionId(0), owner, whole, LockMode::Exclusive)).await {
+        match client.ask(ask::test_lock(file, no_session, owner, whole, LockMode::Exclusive)).await {
             Ok(Some(_)) => return Ok(true),
             Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),

@@ -1,7 +1,8 @@
 //! Compares a tree that is to be restored with the live tree, path by path.
 //!
-//! `--dry-run` prints the resulting [effects](Effect). For example, a file that was deleted after the snapshot would
-//! appear, one that was edited would change, and one that was created would disappear.
+//! A restore with `--dry-run` prints the resulting [effects](Effect). For example, in the restore of a snapshot, a file
+//! that was deleted after the snapshot would appear, one that was edited would change, and one that was created would
+//! disappear.
 
 use crate::backup::save::join;
 use crate::client::{Client, Result, TreePath};
@@ -9,8 +10,8 @@ use crate::fs::{Attributes, FileKind, Refusal};
 use crate::proxy::Failure;
 use std::collections::{BTreeMap, HashMap};
 
-/// A value for each name of a tree, by its path from the top: `a/b`. The top itself has the empty path. So each
-/// directory comes before its entries.
+/// A value for each name of a tree, by its path from the tree's top, such as `a/b`. The top itself has the empty path.
+/// The paths are sorted, so each directory comes before its entries.
 pub type PathMap<T> = BTreeMap<Vec<u8>, T>;
 
 /// What a restore does at one path.
@@ -37,10 +38,12 @@ pub struct RestoredName {
 
 /// Finds out whether a file of a snapshot equals the live file at its path.
 ///
-/// Inode numbers do not suffice for that, because an earlier restore may have put an equal copy there. So a node
-/// computes a fingerprint for each inode that differs between the two trees, which is the same for a file and its copy.
+/// Usually the live file is the same inode, and it is enough to see whether that inode has changed. But an earlier
+/// restore may have put an equal copy at the path, which has another inode number. So a node computes a *fingerprint*
+/// for each inode that differs between the two trees: a hash that is the same for a file and its copy.
 #[derive(Default)]
 pub struct ChangeDetector {
+    // Both maps are by the path from the top of the compared trees.
     old_fingerprints: HashMap<Vec<u8>, u128>,
     live_fingerprints: HashMap<Vec<u8>, u128>,
 }
@@ -60,7 +63,10 @@ impl ChangeDetector {
         Ok(detector)
     }
 
+    /// Whether the file `old` of the snapshot equals the file `live`. Both are at `path` in their trees.
     pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
+        // `Ino::live` gives the number that an inode of a snapshot has in the live tree. `change` is the index of the
+        // last log entry that has changed the inode.
         let is_untouched = old.ino.live() == live.ino && old.change == live.change;
         let old_fingerprint = self.old_fingerprints.get(path);
         let is_equal_copy = old_fingerprint.is_some() && old_fingerprint == self.live_fingerprints.get(path);
@@ -68,16 +74,19 @@ impl ChangeDetector {
     }
 }
 
-/// All names at and below the inode `top`. Without a top, the result is empty.
+/// All names at and below the inode `top`, which may be live or in a snapshot. If `top` is `None`, because nothing
+/// exists at its path, the result is empty.
 pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
-    let mut left: Vec<_> = top.map(|top| (Vec::new(), top)).into_iter().collect();
     let mut tree = PathMap::new();
-    while let Some((path, found)) = left.pop() {
+    let Some(top) = top else { return Ok(tree) };
+    let mut unvisited = vec![(Vec::new(), top)];
+    while let Some((path, found)) = unvisited.pop() {
         if found.kind == FileKind::Directory {
+            let is_live = found.ino.snapshot().is_none();
             match client.entries(found.ino, usize::MAX).await {
-                // A program has deleted it meanwhile.
-                Err(Failure::Refused(Refusal::NoSuchInode)) if found.ino.snapshot().is_none() => continue,
-                entries => left.extend(entries?.iter().map(|entry| (join(&path, entry), entry.attributes))),
+                // A program has deleted the directory since its parent was listed.
+                Err(Failure::Refused(Refusal::NoSuchInode)) if is_live => continue,
+                entries => unvisited.extend(entries?.iter().map(|entry| (join(&path, entry), entry.attributes))),
             }
         }
         tree.insert(path, found);
@@ -85,10 +94,14 @@ pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<At
     Ok(tree)
 }
 
-/// The directory of a path in a [`PathMap`]. The top has none.
+/// The parent of a path in a [`PathMap`]. `None` for the top.
 pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
+    if path.is_empty() {
+        return None;
+    }
+    // A path without a slash is directly in the top, whose path is empty.
     let end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-    (!path.is_empty()).then(|| &path[..end])
+    Some(&path[..end])
 }
 
 /// The effects of replacing the live tree at `top` with the restored one, sorted by path.

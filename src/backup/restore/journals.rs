@@ -2,27 +2,29 @@
 //!
 //! For example, a snapshot has `app.db` and `app.db-wal`. SQLite has since merged that journal into the database, and
 //! deleted it. If a restore of the missing files brought the journal back, SQLite would apply it to the newer database.
-//! Whichever of the two is older, commits are lost or pages are mixed, and no error tells.
+//! An old database beside a newer journal is as bad. In both cases, commits are lost or pages of different ages are
+//! mixed, and the database reports no error.
 //!
 //! Some databases are one file, with the journal beside it. Others are a directory, in which the journal has a fixed
-//! name, such as PostgreSQL's `pg_wal`.
+//! name, such as PostgreSQL's `pg_wal`. Such a database counts as existing if a certain name beside the journal exists,
+//! its *marker*. The marker of `pg_wal` is `PG_VERSION`.
 
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, LogIndex};
 use crate::proxy::Failure;
 use std::collections::HashMap;
 
-/// SQLite and DuckDB add these to the name of the database.
-pub const SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
+/// SQLite and DuckDB name a journal by adding one of these to the name of the database.
+pub const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
 /// SQLite's index of the journal. It has no data of its own.
 const INDEX_SUFFIX: &str = "-shm";
 
-/// Which names count as the directories of journals.
+/// Which names count as journals, for the databases that are directories.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum JournalNames {
-    /// Also `wal` and `appendonlydir`, which an ordinary directory may be called too.
+    /// Also `wal` and `appendonlydir`. These have no other name as their marker, and may be ordinary directories.
     All,
-    /// Only those that have a file of their database beside them.
+    /// Only the names whose marker is another name, which proves that they belong to a database.
     Certain,
 }
 
@@ -31,7 +33,7 @@ pub struct Journals<'a> {
     client: &'a Client,
     /// What is at each path that is known so far. `None`: nothing is there.
     found: HashMap<Vec<u8>, Option<Attributes>>,
-    /// A directory of which `found` has all names, at any depth.
+    /// A directory whose names are all in `found`, at any depth. A path below it that `found` lacks does not exist.
     listed: Option<TreePath>,
 }
 
@@ -55,13 +57,14 @@ impl<'a> Journals<'a> {
         self.found.insert(path.as_bytes().into(), Some(file));
     }
 
-    /// Why a regular file that was saved at the log entry `since` must not be put at this path. Either it is the
-    /// journal of an existing database in one file, or it is such a database, and a newer journal exists. `None`: it
-    /// may be put there.
+    /// Why a regular file that was saved at the log index `since` must not be restored to this path. `None`: it may be.
+    ///
+    /// This covers the databases that are one file. The restored file must be neither the journal of a database that
+    /// exists, nor a database whose journal has been written after `since`.
     pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
         let Some((directory, name)) = path.split() else { return Ok(None) };
         let databases =
-            SUFFIXES.iter().chain([&INDEX_SUFFIX]).filter_map(|suffix| name.strip_suffix(suffix.as_bytes()));
+            JOURNAL_SUFFIXES.iter().chain([&INDEX_SUFFIX]).filter_map(|suffix| name.strip_suffix(suffix.as_bytes()));
         for database in databases.map(|name| directory.join(name)) {
             if self.file(&database).await?.is_some() {
                 return Ok(Some(format!("it is a journal of the database {database}, which still exists")));
@@ -71,10 +74,11 @@ impl<'a> Journals<'a> {
         Ok(journal.map(|journal| format!("it is a database, and its newer journal {journal} still exists")))
     }
 
-    /// The journal of a database in one file, if it has data from after the entry `since`.
+    /// The path of a journal of this database file, if that journal is not empty and was written after the log index
+    /// `since`. With the index 0, a journal of any age is found.
     pub async fn journal_of(&mut self, database: &TreePath, since: LogIndex) -> Result<Option<TreePath>, Failure> {
         let Some((directory, name)) = database.split() else { return Ok(None) };
-        for journal in SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
+        for journal in JOURNAL_SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
             if self.file(&journal).await?.is_some_and(|found| found.size > 0 && found.version > since) {
                 return Ok(Some(journal));
             }
@@ -82,8 +86,10 @@ impl<'a> Journals<'a> {
         Ok(None)
     }
 
-    /// Why nothing old must be put at this path: it is, or lies in, the journal of an existing database that is a
-    /// directory. `None`: there is no such database.
+    /// Why nothing must be restored to this path. `None`: it may be.
+    ///
+    /// This covers the databases that are directories. The path must not be the journal of such a database, nor lie
+    /// below that journal, while the database exists.
     pub async fn conflict_of_directory(
         &mut self,
         path: &TreePath,
@@ -92,7 +98,7 @@ impl<'a> Journals<'a> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
             let marker = str::from_utf8(name).ok().and_then(marker_beside);
-            // A name that is its own marker is not certain to be a journal.
+            // `wal` and `appendonlydir` are their own markers, and count only with `JournalNames::All`.
             let marker = marker.filter(|marker| names == JournalNames::All || marker.as_bytes() != name);
             if let Some(marker) = marker {
                 let has_database = self.find(&directory.join(marker.as_bytes())).await?.is_some();
@@ -112,12 +118,16 @@ impl<'a> Journals<'a> {
         Ok(self.find(path).await?.filter(|found| found.kind == FileKind::File))
     }
 
+    /// What is at this path, from the cache if possible. `None`: nothing is there.
     async fn find(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
-        let is_listed = self.listed.as_ref().is_some_and(|top| path.as_ref().starts_with(top));
-        let known = self.found.get(path.as_bytes()).copied();
-        if is_listed || known.is_some() {
-            return Ok(known.flatten());
+        if let Some(cached) = self.found.get(path.as_bytes()) {
+            return Ok(*cached);
         }
+        let is_in_listed_tree = self.listed.as_ref().is_some_and(|top| path.as_ref().starts_with(top));
+        if is_in_listed_tree {
+            return Ok(None);
+        }
+
         let found = match self.client.resolve(path).await {
             // The name is missing, or too long to exist.
             Err(Failure::Refused(_)) => None,
@@ -128,8 +138,7 @@ impl<'a> Journals<'a> {
     }
 }
 
-/// If this is the name of a journal, returns its *marker*: the name in the same directory that shows that the database
-/// exists.
+/// If this is the name of a journal in a database's directory, returns the name of its marker in the same directory.
 fn marker_beside(name: &str) -> Option<&str> {
     let is_numbered_log = name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok());
     match name {
@@ -142,7 +151,8 @@ fn marker_beside(name: &str) -> Option<&str> {
         "journal" => Some("WiredTiger"),
         // LevelDB and RocksDB
         _ if is_numbered_log => Some("CURRENT"),
-        // InfluxDB, Prometheus, etcd and Redis keep this directory, and delete old files in it.
+        // InfluxDB, Prometheus, etcd and Redis keep this directory, and delete old files in it. So the directory is its
+        // own marker: while it exists, no old file may come back into it.
         "wal" | "appendonlydir" => Some(name),
         _ => None,
     }

@@ -1,18 +1,20 @@
 //! Computes in memory which names the restore of some archives would create, without any file's data.
 //!
-//! The list of members does not tell that. A later member replaces an earlier one with the same path, and a directory
-//! in an increment deletes the entries that it does not list. For example, a full backup has `d/a` and `d/b`, and the
-//! increment lists only `a` for `d`. The tree then has `d` and `d/a`.
+//! An archive has a *member* for each name, but not all members remain. A later member replaces an earlier one with the
+//! same path. And in an incremental backup, a directory lists its names, which deletes all others. For example, a full
+//! backup has `d/a` and `d/b`, and the incremental backup lists only `a` for `d`. The tree then has `d` and `d/a`.
 
 use super::effects::{PathMap, parent_of};
 use super::tasks::Failed;
 use crate::archive::{ListedName, MemberKind};
 use std::collections::HashSet;
 
-/// The names after the members so far, each with a value that the caller has given for its member. A hard link gets the
-/// value of its file.
+/// The names that exist after the members that were added so far. The caller gives a value with each member, such as
+/// its position in the archive, and the tree stores that value under the member's path. A hard link gets the value of
+/// the file to which it links.
 pub struct MemberTree<T> {
-    /// The value is `None` for a directory that no member describes, but that has members below it.
+    /// The top has the empty path. The value is `None` for a directory that has members below it, but no member of its
+    /// own.
     pub names: PathMap<Option<T>>,
 }
 
@@ -33,7 +35,7 @@ impl<T: Clone> MemberTree<T> {
             self.names.insert(parent.into(), None);
         }
 
-        // Remove what the member deletes below its path. Anything but a directory deletes all of that.
+        // Remove what the member deletes below its path. If a file replaces a directory, that is everything.
         match kind {
             MemberKind::Directory { names: None } => {}
             MemberKind::Directory { names: Some(names) } => self.keep_only(&path, names),
@@ -41,11 +43,26 @@ impl<T: Clone> MemberTree<T> {
         }
 
         let value = match kind {
-            MemberKind::Link { to } => self.names.get(to).cloned().flatten().ok_or_else(|| Failed::link(&path, to))?,
+            MemberKind::Link { to } => self.member(to).cloned().ok_or_else(|| Failed::link(&path, to))?,
             _ => value,
         };
         self.names.insert(path, Some(value));
         Ok(())
+    }
+
+    /// The value of the member at this path. `None`: the path does not exist, or is a directory without a member.
+    fn member(&self, path: &[u8]) -> Option<&T> {
+        self.names.get(path)?.as_ref()
+    }
+
+    /// As [`MemberTree::member`], for changing the value.
+    pub fn member_mut(&mut self, path: &[u8]) -> Option<&mut T> {
+        self.names.get_mut(path)?.as_mut()
+    }
+
+    /// The values of all names that have a member.
+    pub fn members(&self) -> impl Iterator<Item = &T> {
+        self.names.values().filter_map(Option::as_ref)
     }
 
     /// All names below a directory, by their paths from there.

@@ -1,11 +1,14 @@
 //! Chooses the names of a snapshot that a restore with `--missing` brings back.
 //!
-//! For example, a user has deleted `photos/a.jpg` after the snapshot, and has edited `photos/b.jpg`. Then `a.jpg` comes
-//! back, and `b.jpg` stays as it is. There are three special cases:
+//! For example, a user has deleted `photos/a.jpg` after the snapshot, and has edited `photos/b.jpg`. If the user
+//! restores `photos`, then `a.jpg` comes back, and `b.jpg` stays as it is. There are three special cases:
 //!
-//! * A name whose directory has become a file cannot come back.
-//! * A name that would [damage a database](super::journals) is left out.
+//! * A name cannot come back if its directory has been replaced with a file.
+//! * A name is left out if it would put a database and its [journal](super::journals) together at different ages, such
+//!   as an old `app.db-wal` beside a newer `app.db`. That would damage the database.
 //! * A hard link whose file still exists under another name becomes a link to that file again, and not a copy.
+//!
+//! The *target* is the place in the live tree to which the names are restored. A *source* is an inode in the snapshot.
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{JournalNames, Journals};
@@ -17,46 +20,52 @@ use std::collections::HashMap;
 /// What a restore of the missing names does.
 #[derive(Default)]
 pub struct Missing {
-    /// The names that come back, with their inodes in the snapshot.
+    /// The names that come back, by their paths from the target, each with its source.
     pub restored: PathMap<Attributes>,
     /// Missing names that would damage a database, and why.
     pub left_out: Vec<(TreePath, String)>,
-    /// Something comes back, and the target has also changed in other ways.
+    /// Whether the target will hold old and new files side by side: some names come back, and others have been created
+    /// or changed since the snapshot. The user is warned of that.
     pub is_mixed: bool,
-    /// For a file of the snapshot that has hard links: the live file that its missing names are linked to.
+    /// For each source whose names come back as hard links instead of copies: the live file to which they are linked.
     pub links: HashMap<Ino, Ino>,
 }
 
-/// The live tree that gets the names.
+/// The place in the live tree to which the names are restored.
 pub struct Target<'a> {
     pub client: &'a Client,
     pub path: &'a TreePath,
     /// What is at the path now.
     pub found: Option<Attributes>,
-    /// The log entry of the snapshot, if the names return to their former path. `None`: they are an unrelated copy.
+    /// The log index of the snapshot, if the tree is restored to the path that it had in the snapshot. `None`: it is
+    /// restored to another path, so the live files there have no history in common with the sources.
     pub since: Option<LogIndex>,
 }
 
 impl Missing {
-    /// Compare the tree `old` of a snapshot with the target.
+    /// Choose the names that come back. `old` has all names of the snapshot's tree, by their paths from its top.
     pub async fn of(old: &PathMap<Attributes>, target: Target<'_>) -> Result<Missing> {
         let Target { client, path: top, found: live_top, since } = target;
         let live = list(client, live_top).await?;
         let mut journals = Journals::knowing(client, top, live.iter());
 
-        // Choose the names. A directory comes before its entries, so it is known by then whether it comes back.
+        // A journal conflicts with a restored database if the journal was written after this index. At another path
+        // than the former one, any journal with data conflicts.
+        let saved_at = since.unwrap_or(LogIndex(0));
+
+        // The paths are sorted, so each directory is decided before the names in it.
         let mut missing = Missing::default();
         for (path, source) in old.iter().filter(|(path, _)| !live.contains_key(*path)) {
             if !missing.has_directory_for(path, &live) {
                 continue;
             }
-            let whole = top.join(path);
-            let mut conflict = journals.conflict_of_directory(&whole, JournalNames::All).await?;
+            let full_path = top.join(path);
+            let mut conflict = journals.conflict_of_directory(&full_path, JournalNames::All).await?;
             if conflict.is_none() && source.kind == FileKind::File {
-                conflict = journals.conflict_of_file(&whole, since.unwrap_or_default()).await?;
+                conflict = journals.conflict_of_file(&full_path, saved_at).await?;
             }
             match conflict {
-                Some(why) => missing.left_out.push((whole, why)),
+                Some(why) => missing.left_out.push((full_path, why)),
                 None => {
                     missing.restored.insert(path.clone(), *source);
                 }
@@ -66,7 +75,8 @@ impl Missing {
             return Ok(missing);
         }
 
-        // Compare the names that stay with the snapshot. An unchanged file can get its missing hard links back.
+        // Compare the live names with the snapshot. If a live file is unchanged, and its source has further names, the
+        // missing ones among these become links to the live file. Any new or changed file makes the result mixed.
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(client, old_top, live_top.as_ref()).await?;
         for (path, found) in &live {
@@ -79,6 +89,8 @@ impl Missing {
             }
         }
 
+        // The loop has found only unchanged files within the target. A source's file may also have changed, or have its
+        // remaining name elsewhere.
         if let Some(since) = since {
             let newer = missing.link_to_originals(client, since).await?;
             missing.leave_out_conflicts_with(&newer, journals, top, since).await?;
@@ -93,8 +105,10 @@ impl Missing {
         found.is_some_and(|found| found.kind == FileKind::Directory)
     }
 
-    /// Add to `links` the restored files whose own inode still has a name, which may be outside the target. Returns
-    /// those of these live files that have changed since the snapshot, by their inodes in the snapshot.
+    /// For each restored source with hard links, look for its *original*: the same inode in the live tree. If the
+    /// original still has a name, even outside the target, add it to `links`.
+    ///
+    /// Returns the added originals whose content has changed since the snapshot, by the inodes of their sources.
     async fn link_to_originals(
         &mut self,
         client: &Client,
@@ -112,6 +126,7 @@ impl Missing {
                         newer.insert(source.ino, original);
                     }
                 }
+                // The original was deleted, or this client may not see it. The source is then copied.
                 Ok(_) | Err(Failure::Refused(Refusal::NoSuchInode | Refusal::NotPermitted)) => {}
                 Err(failure) => return Err(failure),
             }
@@ -119,8 +134,11 @@ impl Missing {
         Ok(newer)
     }
 
-    /// A name that comes back as a link to a `newer` file does not have the old content. If that file is a database or
-    /// a journal, an old copy of its counterpart must not come back beside it. So check the copies again.
+    /// Leave out the copies that conflict with the `newer` files, which [`Missing::link_to_originals`] has returned.
+    ///
+    /// Suppose that `app.db` and `app.db-wal` are both missing, so that the first check has let both come back. If
+    /// `app.db` comes back as a link to a file that has changed since, an old copy of its journal would damage it. So
+    /// the copies are checked again, as if the links existed already.
     async fn leave_out_conflicts_with(
         &mut self,
         newer: &HashMap<Ino, Attributes>,
@@ -131,6 +149,7 @@ impl Missing {
         if newer.is_empty() {
             return Ok(());
         }
+        // A link to a newer file is mixed with any other name that comes back.
         self.is_mixed |= self.restored.len() > 1;
 
         let mut copies = Vec::new();
@@ -149,8 +168,10 @@ impl Missing {
         Ok(())
     }
 
-    /// The directory whose quota has no room for the restored names at `top`, if it can be found.
+    /// Find a directory whose quota has no room for the names that come back at the target `top`. `None`: there is no
+    /// such directory, or the quotas cannot be read.
     pub async fn full_quota(&self, client: &Client, top: &TreePath) -> Option<TreePath> {
+        // The quotas are listed in pages, by inode number. An empty page ends the list.
         let mut after = Ino(0);
         loop {
             let page = client.ask(ask::quotas(Ino::ROOT, after, u32::MAX)).await.ok()?;

@@ -3,7 +3,7 @@
 //! A restore takes many commands, and may fail after hours, for example when the checksum at the end of an archive is
 //! wrong. Programs must never see a part of its result. So a restore of `/app` has these steps:
 //!
-//! 1. [`Plan`] looks at the *target*, `/app`, and changes nothing.
+//! 1. [`Plan`] looks at `/app`, the *target* of the restore, and changes nothing.
 //! 2. [`Staging`] creates a hidden directory, `.keelfs-restore-…`.
 //! 3. [`Upload`] creates the whole tree below the hidden directory.
 //! 4. [`Staging`] makes the tree visible with one log entry, and deletes what it has replaced.
@@ -17,9 +17,12 @@
 //! | `staging` | the hidden directory, and how it becomes visible |
 //! | `snapshot` | the restore from a snapshot, whose data is shared instead of uploaded |
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
-//! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
-//! | `databases`, `users` | which databases run in the target, and which mounts have files open there |
-//! | `member_tree`, `selection` | which names a chain of archives has in the end; restoring only one directory of them |
+//! | `missing` | which names of a snapshot a restore with `--missing` brings back |
+//! | `journals` | which names must not come back, because they would mix a database and a journal of different ages |
+//! | `databases` | which databases run in the target |
+//! | `users` | which mounts have files open in the target |
+//! | `member_tree` | which names remain after a full backup and its incremental backups were applied |
+//! | `selection` | the restore of only one directory from archives |
 
 mod databases;
 mod effects;

@@ -1,7 +1,8 @@
 //! Finds out what the restore of archives would change, for `--dry-run`.
 //!
-//! Nothing is uploaded. The restored tree is built in memory, with a hash in place of each content, and is then
-//! compared with the live tree.
+//! Nothing is uploaded. The restored tree is built in memory from the *members* of the archives, one for each name,
+//! with a hash in place of each file's data. That tree is then compared with the live tree. For example, a live file
+//! counts as unchanged if it has the same attributes as its member, and its data has the same hash.
 
 use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
 use super::member_tree::MemberTree;
@@ -20,11 +21,13 @@ use xxhash_rust::xxh3::Xxh3;
 /// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
 #[derive(Default)]
 pub struct Preview {
+    /// The restored tree so far. A path has `None` if it is a directory that has members below it, but no member of its
+    /// own.
     tree: MemberTree<HashedMember>,
     open: Option<OpenFile>,
 }
 
-/// The file whose data is being read.
+/// The file whose data is being read from the archive, and the hash of its data so far.
 struct OpenFile {
     path: Vec<u8>,
     hash: Box<Xxh3>,
@@ -33,11 +36,12 @@ struct OpenFile {
 #[derive(Clone)]
 struct HashedMember {
     member: Arc<Member>,
-    /// The hash of a file's data, without the holes.
+    /// For a regular file: the hash of its data, without the holes. It is 0 until [`Preview::close_file`] sets it.
     hash: u128,
 }
 
 impl Preview {
+    /// Take the next item of an archive. The data of a file comes with its member, or in the items after the member.
     pub fn add(&mut self, item: Item) -> Result<(), Failed> {
         match item {
             Item::Data { bytes, .. } => self.hash(&bytes),
@@ -56,9 +60,10 @@ impl Preview {
         }
     }
 
+    /// If a file is open, all its data has been read. Store the hash with the file's member.
     fn close_file(&mut self) {
         let Some(OpenFile { path, hash }) = self.open.take() else { return };
-        if let Some(Some(file)) = self.tree.names.get_mut(&path) {
+        if let Some(file) = self.tree.member_mut(&path) {
             file.hash = hash.digest128();
         }
     }
@@ -68,7 +73,8 @@ impl Preview {
         let kind = member.kind.clone();
         match &mut member.kind {
             MemberKind::File(_) => self.open = Some(OpenFile { path: path.clone(), hash: Box::default() }),
-            // The list can be long, and is not needed after the tree has applied it.
+            // In an incremental backup, a directory lists all its names. The tree applies that list from `kind`, so the
+            // stored member need not keep it in memory.
             MemberKind::Directory { names } => *names = None,
             _ => {}
         }
@@ -77,7 +83,7 @@ impl Preview {
 
     /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
     pub fn expired_files(&self) -> usize {
-        let members = self.tree.names.values().flatten().map(|hashed| &hashed.member);
+        let members = self.tree.members().map(|hashed| &hashed.member);
         let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
         files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
     }
@@ -93,7 +99,7 @@ impl Preview {
         let mut restored = PathMap::new();
         for (path, hashed) in self.tree.names {
             let kind = hashed.as_ref().map_or(FileKind::Directory, |hashed| kind_of(&hashed.member.kind));
-            // A restore leaves out ephemeral files.
+            // A restore leaves out ephemeral files, because the sessions that owned them are not restored.
             let is_ephemeral = hashed.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
             if is_ephemeral && kind != FileKind::Directory {
                 continue;
@@ -102,7 +108,7 @@ impl Preview {
             let of_same_kind = live.get(&path).filter(|found| found.kind == kind);
             let is_unchanged = match (&hashed, of_same_kind) {
                 (_, None) => false,
-                // The archive says only that a directory is here.
+                // No member describes this directory, so there are no attributes to compare.
                 (None, Some(_)) => true,
                 (Some(hashed), Some(found)) => match hashed.is_equal(client, found).await {
                     // A program has deleted the live file meanwhile.
@@ -125,6 +131,7 @@ impl HashedMember {
             return Ok(false);
         }
 
+        // Archives lack the attributes in which the root records the nightly backups, so these are ignored.
         let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
         let live_xattrs: HashSet<_> = live_xattrs.iter().filter(|(name, _)| !is_record(name)).collect();
         if live_xattrs != xattrs.iter().collect() {
@@ -142,7 +149,8 @@ impl HashedMember {
     }
 }
 
-/// The hash of those ranges of a live file in which `content` has data. `None`: the live file has more data.
+/// The hash of those ranges of a live file in which the archived `content` has data. `None`: the live file has more
+/// bytes of data than `content`, so it also has data outside these ranges, and differs.
 async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Result<Option<u128>, Failure> {
     let data = content.data();
     if file.allocated > data.iter().map(|segment| segment.length).sum() {

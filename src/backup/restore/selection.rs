@@ -1,8 +1,12 @@
 //! Restores only one directory of some archives, for `--only`.
 //!
-//! The data of a hard link is stored with its first name, which may be outside the directory and in an earlier archive.
-//! So the archives are read twice. The first pass finds the member that each name has in the end, and the second pass
-//! yields only those members. The cluster then stores neither other directories nor what an increment deletes.
+//! An archive has a *member* for each name. It is not enough to skip the members outside the directory: a file with
+//! hard links has its data only with its first name. If `a/f` and `b/g` are the same file, then `--only b` needs the
+//! member `a/f`, which may even be in an earlier archive of the chain.
+//!
+//! So the archives are read twice. The first pass finds, for each name that remains after the last archive, the member
+//! that has its content. The second pass yields only those members, under their paths from the selected directory. So
+//! nothing is uploaded that lies in other directories, or that a later incremental backup deletes.
 
 use super::member_tree::MemberTree;
 use super::tasks::Failed;
@@ -28,7 +32,7 @@ pub struct Selector {
 /// The second pass through one archive, which yields the selected members.
 #[derive(Default)]
 pub struct Selection {
-    /// The new paths of each member that is still to come, by its number.
+    /// For each selected member that was not read yet, by its number: the paths under which it is restored.
     wanted: HashMap<u64, Vec<Vec<u8>>>,
     /// The number of the last member that was read.
     member: u64,
@@ -47,10 +51,12 @@ impl Selector {
         self.tree.add(member.path, &member.kind, Position { archive, member: number, is_directory })
     }
 
-    /// The selection of this directory for each of so many archives. `None`: they have no directory at this path.
+    /// End the first pass, and return one selection for each archive. `archives` is the number of the archives. `None`:
+    /// no directory has this path after the last archive.
     pub fn select(&self, directory: &[u8], archives: usize) -> Option<Vec<Selection>> {
+        // A directory that has members below it may lack a member of its own. Its position is then `None`.
         let top = self.tree.names.get(directory)?;
-        if top.is_some_and(|member| !member.is_directory) {
+        if top.is_some_and(|position| !position.is_directory) {
             return None;
         }
 
@@ -67,7 +73,7 @@ impl Selector {
 }
 
 impl Selection {
-    /// As [`Reader::next_item`], with paths from the selected directory.
+    /// The next selected item of the archive: a member, or a piece of its data. `None`: there are no more.
     pub fn next_item(&mut self, reader: &mut Reader) -> Result<Option<Item>, String> {
         while !self.has_ended {
             match reader.next_item()? {
@@ -79,20 +85,22 @@ impl Selection {
                         return Ok(Some(Item::Member(self.rename(member, paths), data)));
                     }
                 }
-                Some(data) if self.wants_data => return Ok(Some(data)),
-                Some(_) => {}
+                Some(data @ Item::Data { .. }) if self.wants_data => return Ok(Some(data)),
+                Some(Item::Data { .. }) => {}
                 None if self.wanted.is_empty() => self.has_ended = true,
+                // The archive has fewer members than in the first pass.
                 None => return Err("it has changed while it was read; repeat the restore".into()),
             }
         }
         Ok(self.links.pop().map(|link| Item::Member(link, None)))
     }
 
-    /// Give the member the first of these paths, which must exist, and queue a hard link for each other path.
+    /// Give the member the first of these paths, and queue a hard link for each other path. `paths` is never empty.
     fn rename(&mut self, mut member: Member, mut paths: Vec<Vec<u8>>) -> Member {
         member.path = paths.swap_remove(0);
         if let MemberKind::Directory { names } = &mut member.kind {
-            // The first pass has applied the deletions.
+            // In an incremental backup, a directory lists its names, so that a restore deletes all others. Deleted
+            // names are not selected at all, so the list is not needed.
             *names = None;
         }
         for path in paths {

@@ -1,11 +1,16 @@
 //! Restores a file or a directory from a snapshot. The new inodes share the snapshot's data, so nothing is uploaded.
 //!
+//! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
+//! copy. If the target is in use, the user chooses what happens ([`Existing`]): the restore is refused, or replaces
+//! what is there, or keeps it and adds only the *missing* names.
+//!
 //! [`Snapshot::prepare_restore`] makes all checks, and changes nothing. [`Restore::run`] then builds the copy under a
 //! hidden name, and puts it in place with one log entry. For example, the restore of the file `/notes` creates
-//! `/.keelfs-copy-…`, gives it the data and the attributes of the old file, and renames it. A directory takes the same
-//! way as the tree of an archive, through [`Staging`].
+//! `/.keelfs-copy-…`, gives it the data and the attributes of the old file, and renames it. A directory is built like
+//! the tree of an archive: [`Staging`] manages the hidden directory, and an [`Upload`] fills it.
 //!
-//! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
+//! Decision: a restore makes new inodes, and never rolls the state back. So versions, inode numbers and fencing tokens
+//! keep rising.
 
 use super::databases::Databases;
 use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement};
@@ -28,10 +33,10 @@ use std::path::Path;
 
 /// Inodes whose attributes are read ahead.
 const INODES_AHEAD: usize = 64;
-/// Warnings name so many of the journals that are left out.
+/// A restore of the missing names leaves out those that would damage a database. Warnings list at most so many of them.
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
-/// What errors and warnings call the options for a program that uses the library.
+/// The names of the restore's options in errors and warnings, for a program that uses the library.
 const METHODS: OptionNames =
     OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
 
@@ -54,6 +59,7 @@ pub struct Restore {
     live: Client,
     /// Names the source and its snapshot in messages.
     origin: String,
+    /// The target.
     to: TreePath,
     /// The file or directory in the snapshot.
     source: Attributes,
@@ -62,13 +68,14 @@ pub struct Restore {
     existing: Existing,
     /// All names at and below the source.
     names: PathMap<Attributes>,
-    /// Set if the source is a directory, unless the target is a file that is kept.
+    /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
     plan: Option<Plan>,
-    /// Set if only the missing names are restored.
+    /// If only the missing names are restored: which names these are.
     pub missing: Option<Missing>,
-    /// Set if the source is a database that has this journal in the snapshot.
+    /// If the source is a database file: its journal in the snapshot, such as `app.db-wal`. The journal is not restored
+    /// with the file, so the user gets a warning.
     journal: Option<TreePath>,
-    /// See [`Plan::deleted_files_filter`].
+    /// Selects the replaced and deleted files that programs may still have open instead of the restored ones.
     pub deleted_files_filter: DeletedFilesFilter,
 }
 
@@ -104,6 +111,7 @@ impl Snapshot {
         options: &OptionNames,
     ) -> Result<Restore> {
         let failed = |error: Error| error.during("restore", to);
+        // The snapshot's client resolves paths from the top of the snapshot. This copy resolves them in the live tree.
         let mut live = self.client.as_root();
         live.root = Ino::ROOT;
         let origin = format!("{from} of the snapshot '{}'", self.name());
@@ -112,10 +120,12 @@ impl Snapshot {
         check_parent_exists(&live, to).await.map_err(failed)?;
         let found = live.find(to).await.map_err(|failure| failed(failure.into()))?;
 
-        // Only at its former path does the source have a history in common with the live files.
+        // If the source returns to its former path, the live files there descend from those in the snapshot, and the
+        // snapshot's index tells which of them have changed since. At another path, the live files are unrelated.
         let is_return = from == to;
         let since = is_return.then_some(self.entry.index);
 
+        // If only missing names are restored, and a file has taken the place of a directory, nothing can come back.
         let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
         let mut plan = None;
         if source.kind == FileKind::Directory && !keeps_file {
@@ -124,7 +134,8 @@ impl Snapshot {
             plan = Some(Plan::new(&live, to, is_backup).await?);
         }
 
-        // A restore of the missing names replaces nothing, and leaves out what these checks would refuse.
+        // A restore of the missing names needs none of these checks. It replaces nothing, and it leaves out the names
+        // that would damage a database, instead of failing.
         if existing != Existing::Keep {
             match &plan {
                 Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
@@ -135,7 +146,8 @@ impl Snapshot {
 
         let mut journal = None;
         if source.kind == FileKind::File {
-            journal = Journals::new(&self.client).journal_of(from, LogIndex(0)).await.map_err(unreadable)?;
+            let of_any_age = LogIndex(0);
+            journal = Journals::new(&self.client).journal_of(from, of_any_age).await.map_err(unreadable)?;
         }
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
         let mut missing = None;
@@ -147,7 +159,9 @@ impl Snapshot {
         // Programs may still use what is at the target now, or the inode that the source had in the live tree.
         let mut deleted_files_filter =
             plan.as_ref().map(|plan| plan.deleted_files_filter(is_return)).unwrap_or_default();
-        deleted_files_filter.within.extend(found.map(|found| found.ino));
+        if let Some(found) = found {
+            deleted_files_filter.within.push(found.ino);
+        }
         if is_return {
             deleted_files_filter.within.push(source.ino.live());
         }
@@ -234,8 +248,8 @@ impl Restore {
         self.missing.as_ref().map_or(&self.names, |missing| &missing.restored)
     }
 
-    /// Restore the names, and return [their number](Restore::count). For `is_forced`, see [`Plan::is_forced`].
-    /// `progress` gets the number of names so far.
+    /// Restore the names, and return [their number](Restore::count). With `is_forced`, a database that has started in
+    /// the target meanwhile does not fail the restore. `progress` is called with the number of names so far.
     pub async fn run<O: Observer>(
         mut self,
         is_forced: bool,
@@ -253,7 +267,7 @@ impl Restore {
         };
         let Err(error) = restored else { return Ok(count) };
 
-        // The refusal does not say which quota is full.
+        // If the missing names exceed a quota, the node's refusal does not say which one. Find it for the user.
         if let Some(missing) = &self.missing
             && error.kind() == ErrorKind::QuotaExceeded
             && let Some(full) = missing.full_quota(&self.live, &self.to).await
@@ -265,15 +279,19 @@ impl Restore {
 
     async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
-        // The early check of the limits assumes that the upload becomes the whole content of the target.
+        // The upload can fail early if it exceeds a quota, but that check assumes that the uploaded tree becomes the
+        // whole content of the target. This is not so if missing names are added to an existing target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
         let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
         Box::pin(staging.complete(load, observer)).await.map(drop)
     }
 
-    /// Create the restored names below the hidden directory. If only missing names are restored, the upload also
-    /// creates the directories above them there, but their counterparts in the live tree keep their attributes.
+    /// Create the restored names below the hidden directory. Returns their number, and the attributes that the target
+    /// gets later.
+    ///
+    /// If only the missing name `a/b` is restored, the upload creates `a` too, with default attributes. That does no
+    /// harm, because the live directory `a` keeps its own attributes when `b` is added to it.
     async fn load(&self, mut upload: Upload, mut progress: impl FnMut(u64)) -> Result<(u64, Top), Failed> {
         let names = self.restored_names();
         let sources: Vec<Attributes> = names.values().copied().collect();
@@ -301,12 +319,14 @@ impl Restore {
         Ok((self.count(), upload.finish().await?))
     }
 
-    /// The live file of which this source becomes a hard link, instead of being copied.
+    /// A missing hard link whose file still exists comes back as a link to that file, instead of as a copy. Returns the
+    /// live file, if this source is such a case.
     fn live_link(&self, source: &Attributes) -> Option<Ino> {
         self.missing.as_ref()?.links.get(&source.ino).copied()
     }
 
-    /// Restore anything but a directory. It is built beside its place and renamed, as an editor saves a file.
+    /// Restore anything but a directory. The copy is built under a hidden name in the target's directory, and is then
+    /// renamed, as an editor saves a file.
     async fn restore_file(&self) -> Result {
         if self.target_equals_source().await? {
             return Ok(());
@@ -366,10 +386,12 @@ async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
     Ok(())
 }
 
-/// Check whether a directory may be restored to a target that has entries.
+/// Check whether the directory `from` may be restored to `to`. An empty or absent target is always allowed.
 fn check_directory(plan: &Plan, from: &TreePath, to: &TreePath, existing: Existing, options: &OptionNames) -> Result {
     let Some(first) = plan.old_names.first() else { return Ok(()) };
-    if from != to && from.as_ref().starts_with(to) {
+    // A user who restores `/app/data` to `/app` probably means "into `/app`", but would replace all of `/app`.
+    let is_target_above_source = from != to && from.as_ref().starts_with(to);
+    if is_target_above_source {
         let why = format!(
             "everything beside {from} would be deleted; {} names the copy itself, not its directory",
             options.to
@@ -406,8 +428,10 @@ async fn check_file(
     }
 }
 
-/// Refuse to put an old database beside a newer journal, or an old journal beside its database. `since` is as in
-/// [`Target`].
+/// Refuse to put an old database beside a newer journal, or an old journal beside its database.
+///
+/// `since` is the index of the snapshot if the source returns to its former path. A journal counts as newer if it was
+/// written after that index. Without `since`, every journal that has data counts as newer.
 async fn check_journals(
     live: &Client,
     source: Attributes,
@@ -418,7 +442,7 @@ async fn check_journals(
     let mut journals = Journals::new(live);
     let mut conflict = journals.conflict_of_directory(to, JournalNames::Certain).await?;
     if conflict.is_none() && source.kind == FileKind::File {
-        conflict = journals.conflict_of_file(to, since.unwrap_or_default()).await?;
+        conflict = journals.conflict_of_file(to, since.unwrap_or(LogIndex(0))).await?;
     }
     let Some(conflict) = conflict else { return Ok(()) };
     Err(Error::other(format!(
@@ -438,14 +462,14 @@ fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error
 
 /// Refuse to replace a file with a symbolic link that may lead to this very file, because that would destroy the file.
 async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, to: &TreePath) -> Result {
-    let target = live.ask(ask::read_link(link.ino)).await?;
-    let may_lead_there = if target.starts_with(b"/") {
-        // An absolute link cannot be followed, because it is unknown where the tree is mounted. It is accepted only at
-        // its former path.
+    let link_target = live.ask(ask::read_link(link.ino)).await?;
+    let may_lead_there = if link_target.starts_with(b"/") {
+        // An absolute link cannot be followed, because it is unknown where the tree is mounted. So such a link is
+        // accepted only at its former path.
         from != to
     } else {
         let (directory, _) = to.parent_and_name()?;
-        match live.follow_from(directory, &target).await {
+        match live.follow_from(directory, &link_target).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
             real => real.is_ok_and(|real| real == *to),
         }
@@ -455,7 +479,7 @@ async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, 
     }
     let why = format!(
         "the snapshot has a symbolic link to {}, which may be this very file; restore the target of the link",
-        printable(&target)
+        printable(&link_target)
     );
     Err(Error::new(ErrorKind::WrongKind, why))
 }

@@ -1,12 +1,18 @@
 //! The hidden directory of a restore: creating it, making its tree visible in one log entry, and cleaning up.
 //!
-//! How the tree becomes visible depends on the target, for example `/app`:
+//! A restore may fail after hours, and programs must never see a part of its result. So the restored tree is first
+//! uploaded into a hidden directory, and one command then *publishes* it: makes it visible at the *target*, the path
+//! that the user has named. That command depends on the target, for example `/app`:
 //!
 //! * If `/app` does not exist, the hidden directory is created beside it, and is *renamed* to `/app`.
-//! * If `/app` is a directory, the hidden directory is created inside it, and the two *exchange* their other entries.
-//!   So `/app` stays the same directory for mounts and programs that use it, and the root can be restored too. The
-//!   hidden directory then has the old entries, and is deleted.
-//! * If `/app` has entries, a *merge* is tried first. It exchanges only the entries that differ, at any depth.
+//! * If `/app` is a directory, the hidden directory is created inside it. Then the two directories *exchange* their
+//!   attributes and their entries, except that the hidden directory stays in `/app`. So `/app` remains the same inode
+//!   for mounts and programs that use it, and the root can be restored too. The hidden directory then has the old
+//!   entries, and is deleted.
+//! * If that directory is not empty, a *merge* is tried first. It exchanges only the entries that differ, at any depth.
+//!   A restore with `--missing` is always a merge, which only adds the names that the target lacks.
+//!
+//! These commands are [`RestoreStep`]s. If some nodes run a release without them, ordinary commands are sent instead.
 //!
 //! After a failure, the error says whether the target has changed, and how to delete what is left.
 
@@ -23,19 +29,20 @@ use std::time::Duration;
 
 /// Only root may read the tree before it is complete.
 const HIDDEN_MODE: u32 = 0o700;
-/// If the deletion after a failure takes longer, the user is told.
+/// After a failure, the hidden directory is deleted. If that takes longer than this, the user is told what goes on.
 const SILENT_TIME: Duration = Duration::from_secs(1);
 
-/// Whoever waits for a restore.
+/// How a running restore communicates with the user, or with the program that has started it.
 pub trait Observer: Send {
-    /// Resolves when the user wants to end the present step.
+    /// Resolves when the user wants to end the present step, for example with Ctrl-C.
     fn interrupted(&mut self) -> impl Future<Output = ()> + Send;
-    /// Tell what the user should know, although the restore continues.
+    /// Show a warning. The restore continues.
     fn warn(text: &str);
 }
 
-/// The target, before anything is changed.
+/// What a restore has found at its target before changing anything, and how the restored tree will be put there.
 pub struct Plan {
+    /// The path of the target.
     path: TreePath,
     /// The names in the target now.
     pub old_names: Vec<Name>,
@@ -45,10 +52,10 @@ pub struct Plan {
     parent_path: TreePath,
     /// The room in the quotas that will apply to the restored tree. `None`: it is unknown, or no quota can apply.
     space: Option<Space>,
-    /// The source is a backup of keelfs or a snapshot, so its quota and its expiry replace those of the target. The
-    /// archive of another program usually has neither.
+    /// Whether the tree comes from a backup of keelfs or from a snapshot. These record the quota and the expiry of the
+    /// saved directory, which replace those of the target. The archive of another program usually records neither.
     is_backup: bool,
-    /// Replace the files of running databases too.
+    /// Whether the restore goes on although a database runs in the target.
     pub is_forced: bool,
 }
 
@@ -68,7 +75,7 @@ enum Placement {
 /// A restore whose hidden directory exists.
 pub struct Staging {
     plan: Plan,
-    /// What happens to the present content of the target.
+    /// Whether the present content of the target is replaced, is kept (`--missing`), or is not allowed to exist.
     existing: Existing,
     steps: StepSender,
     hidden: DirectoryEntry,
@@ -80,7 +87,7 @@ pub struct Staging {
 /// Why the tree has not become visible.
 struct Unpublished {
     error: Error,
-    /// The last command got no answer, so the tree may have become visible after all.
+    /// The publishing command got no reply, so the tree may have become visible after all.
     is_unknown: bool,
 }
 
@@ -105,7 +112,8 @@ impl Plan {
             None => Plan::for_rename(client, path, is_backup).await?,
         };
 
-        // The space serves only for an early error: the last step checks the quotas in any case.
+        // Knowing the room in the quotas lets an upload that is too large fail early. If the query fails, nothing is
+        // lost, because the publishing command checks the quotas in any case.
         if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
             plan.space = client.ask(ask::space(ino)).await.ok();
         }
@@ -118,7 +126,7 @@ impl Plan {
         target: Attributes,
         is_backup: bool,
     ) -> Result<Plan, Failure> {
-        // A client with a scoped certificate leaves the quota of its own root alone.
+        // A client with a scoped certificate sees its directory as the root, and leaves the quota of that root alone.
         let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
         let old = metadata(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
@@ -153,8 +161,9 @@ impl Plan {
         })
     }
 
-    /// The lowest directory whose present quota, if any, will still apply to the restored tree. `None`: the target is
-    /// the root, and gets a new quota.
+    /// The lowest directory whose present quota, if it has one, will apply to the restored tree. That is the target if
+    /// it keeps its quota, and otherwise the directory above the target. `None`: the target is the root and gets a new
+    /// quota, so no present quota will apply.
     async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
         let replaces_quota = matches!(self.placement, Placement::Exchange { keeps_quota: false, .. });
         if !replaces_quota {
@@ -164,8 +173,12 @@ impl Plan {
         Ok(Some(client.resolve(&above).await?.ino))
     }
 
-    /// Programs may go on using replaced or deleted files instead of the restored ones. This tells where such files
-    /// were. `is_return` says that the tree was saved at this path, so a deleted directory may have had the path.
+    /// After a restore, programs may still have replaced or deleted files open, and so not see the restored ones. The
+    /// returned filter selects such files, so that the caller can ask which mounts still use them.
+    ///
+    /// If the target exists, the filter selects all that was below it. `is_return` says that the tree is restored to
+    /// the path at which it was saved, so a target that does not exist may have been deleted. The names of deleted
+    /// directories are unknown, so the filter then selects all directories that were deleted in the target's parent.
     pub fn deleted_files_filter(&self, is_return: bool) -> DeletedFilesFilter {
         match self.placement {
             Placement::Exchange { .. } => DeletedFilesFilter { within: vec![self.parent.ino], directories_in: None },
@@ -184,7 +197,8 @@ impl Staging {
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let location = Location { parent: plan.parent.ino, name: name.clone() };
 
-        // The first command also shows whether all nodes know the commands for restores.
+        // Try to create the directory with a `RestoreStep`. If that is refused as unsupported, some nodes run an
+        // earlier release, and the whole restore uses ordinary commands.
         let mut steps = StepSender { client: client.as_root(), has_restore_steps: true };
         let mut made = make_hidden(&steps, &location).await;
         if made == Err(Refusal::Unsupported.into()) {
@@ -194,13 +208,14 @@ impl Staging {
         }
 
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
+        // The restored tree must not inherit an expiry or access lists from the directory around the hidden one.
         steps.disinherit(&hidden.attributes).await.map_err(failed)?;
         let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
         Ok(Staging { plan, existing, steps, hidden, hidden_path, warn })
     }
 
     /// Begin to fill the hidden directory. With `checks_limits`, the upload fails as soon as it exceeds a limit of the
-    /// target. Pass `false` if an increment follows, because that may delete the excess.
+    /// target, such as a quota. Pass `false` if an incremental backup follows, because that may delete the excess.
     pub fn upload(&self, checks_limits: bool) -> Upload {
         let headroom = checks_limits.then(|| self.headroom());
         Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
@@ -219,19 +234,19 @@ impl Staging {
         }
     }
 
-    /// How much the upload may create, before the last step would certainly be refused.
+    /// How much the upload may create. With more, the publishing command would certainly be refused.
     fn headroom(&self) -> Headroom {
         let Plan { old_names, placement, space, .. } = &self.plan;
         let room_in = |allowance: Option<Allowance>| match allowance {
             Some(Allowance { available, .. }) if old_names.is_empty() => available,
-            // The old content goes, which may free the whole quota.
+            // The target's old content will be deleted, which may free the whole quota.
             Some(Allowance { limit, available: 1.. }) => limit,
-            // There is no quota, or it is full. A replacement may be as large as the old content, which may exceed a
-            // full quota by any amount.
+            // Either there is no quota, or the quota is full. The old content may exceed a full quota by any amount,
+            // and the restored tree may be as large as the old content. So no bound is known.
             _ => u64::MAX,
         };
 
-        // An exchange moves the old and the new names in one entry, which limits their total.
+        // An exchange moves the old and the new names of the target in one log entry, so their total size is limited.
         let is_rename = matches!(placement, Placement::Rename(_));
         let name_bytes_max = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
         let old_name_bytes: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
@@ -242,8 +257,11 @@ impl Staging {
         }
     }
 
-    /// Wait until `load` has filled the hidden directory, and make the tree visible. Returns the number of names, which
-    /// `load` gives. The first interruption ends the upload, and a second one ends the deletion of what was uploaded.
+    /// Wait until `load` has filled the hidden directory, publish the tree, and clean up.
+    ///
+    /// `load` yields the number of restored names, which is returned, and the quota, expiry and time of the saved
+    /// directory. If the user interrupts `load`, the hidden directory is deleted. A second interruption ends that
+    /// deletion.
     pub async fn complete(
         &self,
         load: impl Future<Output = Result<(u64, Top), Error>>,
@@ -271,14 +289,15 @@ impl Staging {
         }
     }
 
-    /// Fail if a database runs in the target. The callers check this before the upload, but an upload can take hours.
+    /// Fail if a database runs in a target that is to be replaced. The callers have checked this before the upload too,
+    /// but an upload can take hours.
     async fn check_databases(&self) -> Result<(), Error> {
         if self.existing != Existing::Replace || self.plan.is_forced {
             return Ok(());
         }
         let databases = Databases::at(&self.steps.client, &self.plan.path).await?;
-        let Some(sign) = databases.running.first() else { return Ok(()) };
-        let why = format!("a database was started during the restore: {sign}. Stop it, and repeat the restore");
+        let Some(evidence) = databases.running.first() else { return Ok(()) };
+        let why = format!("a database was started during the restore: {evidence}. Stop it, and repeat the restore");
         Err(Error::other(why).during("restore", &self.plan.path))
     }
 
@@ -348,7 +367,8 @@ impl Staging {
     async fn merge_or_exchange(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
         let inner = self.ino();
         if !self.only_adds() {
-            // The target gets the attributes of the hidden directory, but must keep its records of nightly backups.
+            // The target will get the attributes of the hidden directory. The root has extended attributes that record
+            // the nightly backups, and these must survive the restore. So copy them to the hidden directory.
             let live = metadata(&self.steps.client, &self.plan.parent).await?;
             record::copy(&self.steps.client, live.xattrs, inner).await?;
         }
@@ -367,7 +387,8 @@ impl Staging {
         self.steps.submit(command).await
     }
 
-    /// Returns `false` if a merge is needless or impossible, so that all entries must be exchanged.
+    /// Try to publish the tree with a merge. Returns `false` if the caller must exchange all entries instead, because
+    /// the target is empty, or because the nodes refuse the merge as too large or as unknown.
     async fn try_merge(&self, new_quota: Option<Quota>) -> Result<bool, Failure> {
         let only_adds = self.only_adds();
         if self.plan.old_names.is_empty() && !only_adds {
@@ -399,12 +420,14 @@ impl Staging {
     }
 
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
-    /// target its last attributes. A failure here no longer fails the restore.
+    /// target the time and the expiry of the saved directory. A failure here no longer fails the restore.
     async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
+            // After a rename, the hidden directory is the target, and lacks only its expiry.
             return self.set_expiry(self.ino(), top.expiry).await;
         };
         if self.only_adds() {
+            // The target keeps all its attributes.
             return self.remove_old().await;
         }
 
@@ -412,10 +435,11 @@ impl Staging {
         self.finish_quota(old_quota, top.quota, *keeps_quota).await;
         tokio::select! {
             () = self.remove_old() => {}
-            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal())),
+            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
         }
-        self.set_time(top.mtime).await;
+        self.set_parent_mtime(top.mtime).await;
 
+        // The root cannot expire.
         let target = self.plan.parent.ino;
         if target != Ino::ROOT {
             // If a backup has no expiry for its directory, the target loses its own.
@@ -424,8 +448,10 @@ impl Staging {
         }
     }
 
-    /// If the saved directory had another quota than the target, tell the user which one the target has now.
+    /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
+    /// now. Without restore steps, the exchange could not replace the quota, so that is done here.
     async fn finish_quota(&self, old: Quota, saved: Quota, keeps_quota: bool) {
+        // If the archive of another program has no quota, that says nothing about the saved directory.
         let is_saved_known = self.plan.is_backup || saved.is_limited();
         if old == saved || !is_saved_known {
             return;
@@ -462,7 +488,8 @@ impl Staging {
         let Staging { hidden, hidden_path, steps, .. } = self;
         let parent = self.plan.parent.ino;
         let removed = if self.existing == Existing::Refuse {
-            // This restore may delete no files, so the directory goes only if it is empty.
+            // This restore may delete no files, and has found the target empty. But others may have created files there
+            // since, which are now in the hidden directory. So that directory is removed only if it is empty.
             let command = Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) };
             steps.submit(command).await
         } else {
@@ -474,19 +501,22 @@ impl Staging {
                 "{} was empty at the start: what others have created there since is now in {hidden_path}",
                 self.plan.path
             )),
-            Err(failure) => {
-                (self.warn)(&format!("cannot delete what was replaced: {failure}; delete it with {}", self.removal()))
-            }
+            Err(failure) => (self.warn)(&format!(
+                "cannot delete what was replaced: {failure}; delete it with {}",
+                self.removal_command()
+            )),
         }
     }
 
-    /// Set the time of the directory that contained the hidden one, whose removal has changed that time.
-    async fn set_time(&self, mtime: Option<TimeChange>) {
+    /// Set the modification time of the directory that contained the hidden one. Removing the hidden directory has
+    /// changed that time. A failure is ignored.
+    async fn set_parent_mtime(&self, mtime: Option<TimeChange>) {
         let changes = AttributeChanges { mtime, ..AttributeChanges::default() };
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
     }
 
-    /// Remove the hidden directory, unless `interrupted` comes first, and say what became of the path.
+    /// Clean up after a failure: remove the hidden directory, unless `interrupted` comes first. Returns the error, with
+    /// what has become of the target. If it is unknown whether the tree was published, nothing is removed.
     async fn abandon(
         &self,
         Unpublished { error, is_unknown }: Unpublished,
@@ -503,10 +533,11 @@ impl Staging {
             return error.and(&format!(
                 "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
                  {path} is complete, delete any remainder with {}",
-                self.removal()
+                self.removal_command()
             ));
         }
 
+        // This future never ends. It only prints its warning while the removal runs.
         let warn_if_slow = async {
             tokio::time::sleep(SILENT_TIME).await;
             (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
@@ -518,11 +549,15 @@ impl Staging {
             () = interrupted => false,
         };
         let error = error.and(&format!("{path} was not changed"));
-        if is_removed { error } else { error.and(&format!("delete the unfinished copy with {}", self.removal())) }
+        if is_removed {
+            error
+        } else {
+            error.and(&format!("delete the unfinished copy with {}", self.removal_command()))
+        }
     }
 
     /// The shell command with which the user can delete the hidden directory.
-    fn removal(&self) -> String {
+    fn removal_command(&self) -> String {
         format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
     }
 
@@ -533,9 +568,10 @@ impl Staging {
         let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
 
-        // The parent gets its former time back, unless others have changed it since the hidden directory was created.
+        // The parent gets its former time back, unless others have changed its entries meanwhile. One log entry has
+        // created the hidden directory and changed the parent, so without such changes their versions are equal.
         if parent_now.version == self.hidden.attributes.version {
-            self.set_time(Some(TimeChange::To(parent.mtime))).await;
+            self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
         }
         Ok(())
     }
@@ -569,8 +605,10 @@ async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes
     Ok(SavedAttributes { changes, xattrs })
 }
 
-/// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded. The trial names
-/// an entry that does not exist, `free_name`, so it is refused in any case. Only the reason matters.
+/// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded.
+///
+/// The check sends an exchange with `free_name`, which does not exist, so the command is refused in any case. The
+/// reason for the refusal tells whether the nodes know the command.
 async fn check_exchange(steps: &StepSender, plan: &Plan, free_name: &Name) -> Result<(), Error> {
     let Plan { path, placement: Placement::Exchange { .. }, parent, .. } = plan else { return Ok(()) };
     let trial = Command::ExchangeEntries { directory: parent.ino, name: free_name.clone(), inner: parent.ino };

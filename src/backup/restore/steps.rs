@@ -1,8 +1,12 @@
-//! The commands that restore one inode, and the meaning of the expiry and the quota among its saved attributes.
+//! Sends the commands that restore one inode, and parses the expiry and the quota that were saved with the inode.
 //!
-//! A restore uses the commands [`RestoreStep`], which quotas do not refuse until the tree becomes visible. Otherwise a
-//! directory that fills more than half of its quota could not be replaced, because both trees exist for a while. If
-//! some nodes lack these commands, the ordinary ones are sent instead.
+//! A restore builds its tree in a hidden directory, and then replaces the old tree in one step. So both trees exist for
+//! a while, and with ordinary commands, a directory that fills more than half of its quota could not be restored. A
+//! restore therefore uses its own commands, the [`RestoreStep`]s, of which only the last one is checked against quotas.
+//! If some nodes run a release without these commands, the ordinary ones are sent instead.
+//!
+//! A backup stores the expiry and the quota of an inode among its extended attributes, as `user.keelfs.expires` and
+//! `user.keelfs.quota`.
 
 use crate::backup::nightly::record::is_record;
 use crate::client::Client;
@@ -13,7 +17,8 @@ use crate::proxy::ask::Copied;
 use bytes::Bytes;
 use std::time::UNIX_EPOCH;
 
-/// The expiry that a backup stores for an ephemeral inode.
+/// The expiry that a backup stores for an ephemeral inode: the earliest possible time. A copy belongs to no session, so
+/// it counts as expired.
 pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 /// Sends the commands of a restore.
@@ -45,6 +50,7 @@ impl StepSender {
             return self.client.execute(Command::Restore(step), data).await;
         }
 
+        // The ordinary commands cannot set the owner and the times, so a second command sets all attributes.
         let command = if node == NewNode::File {
             let only_if_missing = Expected::Version(LogIndex(0));
             Command::Put { parent, name, expected: only_if_missing, expiry: ExpiryChange::Keep, mode: 0, length }
@@ -56,8 +62,11 @@ impl StepSender {
         Ok(made)
     }
 
-    /// As [`StepSender::make`], for an inode that is to expire. Snapshots leave out such inodes. So the inode gets a
-    /// distant deadline before it gets its data, and a snapshot during the restore does not keep that data.
+    /// As [`StepSender::make`], for an inode that is to expire.
+    ///
+    /// The inode gets its real deadline only at the end of the restore. Snapshots leave out inodes with a deadline, and
+    /// a snapshot that is taken during the restore must not keep the data of this inode either. So the inode gets a
+    /// provisional deadline, a year away, before it gets its data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -86,7 +95,8 @@ impl StepSender {
         self.client.submit(command, data).await.map(drop)
     }
 
-    /// Give the file `to` the data of a file in a snapshot. One command may share only a part of it.
+    /// Let the file `to` share the data of the file `from` in a snapshot, without copying the bytes. One command may
+    /// cover only a part of the file, so it is repeated. A file that consists only of holes needs no command.
     pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
         let mut offset = 0;
         while from.allocated > 0 && offset < from.size {
@@ -114,13 +124,17 @@ impl StepSender {
         self.submit(Command::SetAttributes { ino, changes }).await
     }
 
-    /// Set all these attributes, except the expiry and the records of nightly backups. Call this after setting the
-    /// owner and the content, because changing those removes the attribute with the file's capabilities.
+    /// Set these extended attributes. Call this after setting the owner and the content, because changing those removes
+    /// the attribute with the file's capabilities.
+    ///
+    /// Two kinds are skipped: the expiry, which is set at the end of the restore, and the attributes in which the root
+    /// records the nightly backups, which describe the cluster and not its files.
     pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
         for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
             let command = match AclKind::named(name) {
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => {
+                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind.
                     let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
                     command
                 }
@@ -145,15 +159,18 @@ impl StepSender {
     }
 }
 
-/// Whether this is the name of that computed attribute, such as `user.keelfs.expires`.
+/// Whether `name` is the name of the computed attribute `which`, such as `user.keelfs.expires`.
 pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
     syntax::virtual_name(name).and_then(Virtual::named) == Some(which)
 }
 
-/// The expiry among these attributes. A backup may have any Unix time there, also one that no user may set.
+/// Parse the expiry among these extended attributes. `None`: they have none.
+///
+/// The parser for users, [`syntax::parse_expires`], accepts only plausible times. A backup may have any positive number
+/// of seconds, such as that of [`EPHEMERAL`]. So such numbers are parsed here, and only other values by that parser.
 pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
     let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
-    // The word `inside` marks an expiry that comes from a folder for temporary files.
+    // The word `inside` after the number marks an expiry that comes from a folder for temporary files.
     let inside = syntax::strip_inside(value);
     let digits = std::str::from_utf8(inside.unwrap_or(value)).ok();
     match digits.and_then(|digits| digits.parse().ok()) {
@@ -163,7 +180,7 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
     }
 }
 
-/// Whether a file with this expiry is due already. An ephemeral file does not count.
+/// Whether this expiry is a time that has passed. [`EPHEMERAL`] does not count, because it only marks a file.
 pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
@@ -172,8 +189,11 @@ pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     unix_seconds <= now && expiry != EPHEMERAL
 }
 
-/// Remove the deadline from these attributes, for `--no-expiry`. An ephemeral file keeps its mark, so that it is still
-/// left out: its presence would claim that its program runs.
+/// Remove the deadline from these extended attributes, for `--no-expiry`. Two values of the expiry stay:
+///
+/// * [`EPHEMERAL`], so that the restore still leaves out an ephemeral file. The presence of such a file would claim
+///   that its program runs.
+/// * `0`, which says that the file never expires, even in a folder for temporary files.
 pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
     if expiry(xattrs) != Ok(EPHEMERAL) {
         xattrs.retain(|(name, value)| !is_virtual(name, Virtual::Expires) || value == "0");

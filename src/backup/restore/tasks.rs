@@ -1,6 +1,7 @@
 //! The tasks of a restore that are in flight.
 //!
-//! Each command waits for a round of Raft, so a restore runs a task for each of many members at a time. The number of
+//! Each command waits for a round of Raft, so restoring one file after the other would be slow. Instead, each *member*
+//! of an archive (a file, a directory or a link) gets tasks of its own, and many tasks run at a time. The number of
 //! these tasks and the total of their data are bounded, so that a large archive is not read into memory.
 
 use crate::client::{Error, ErrorKind};
@@ -21,15 +22,16 @@ pub struct Failed {
 
 /// The tasks in flight. They have numbers in the order of their start. Dropping this cancels all of them.
 ///
-/// A task may wait only for earlier tasks, and results are collected oldest first. So the oldest task always ends, and
-/// its failure is seen before the tasks that wait for it in vain.
+/// A task may wait for an earlier one, for example for the task that creates its directory, but never for a later one.
+/// So the oldest task always ends. If a task fails, those that depend on it wait forever. That blocks nobody, because
+/// results are collected oldest first: the failure is returned before the waiting tasks have their turn.
 #[derive(Default)]
 pub struct Tasks {
     /// Oldest first.
     running: VecDeque<Task>,
-    /// The number of the oldest task.
+    /// The number of the oldest task in `running`. The others follow without gaps.
     first: u64,
-    /// The data of all running tasks.
+    /// The size of the data that the running tasks hold together.
     bytes: usize,
 }
 
@@ -39,8 +41,8 @@ struct Task {
     bytes: usize,
 }
 
-/// The end of a path, for a message. Keeping whole paths would take memory that grows with the square of a tree's
-/// depth.
+/// The end of a path, for an error message. A restore keeps a path for each directory, so with whole paths its memory
+/// would grow with the square of a tree's depth.
 pub fn shortened(path: &[u8]) -> Vec<u8> {
     const SHOWN_BYTES_MAX: usize = 300;
     match path.len().checked_sub(SHOWN_BYTES_MAX) {
@@ -70,7 +72,8 @@ impl Failed {
 }
 
 impl Tasks {
-    /// Start a task for the member at this path as soon as there is space for its bytes. Returns its number.
+    /// Start a task that holds so many `bytes` of data, as soon as the limits allow it, and return its number. `path`
+    /// names the task's member in errors. Fails if an earlier task has failed.
     pub async fn start(
         &mut self,
         path: Vec<u8>,
@@ -93,13 +96,17 @@ impl Tasks {
         Ok(self.first + self.running.len() as u64 - 1)
     }
 
-    /// Wait until this task and all earlier ones have ended.
+    /// Wait until the task with this number and all earlier ones have ended. Returns the first failure among them.
     pub async fn wait_for(&mut self, number: u64) -> Result<(), Failed> {
         while self.first <= number {
             let Some(oldest) = self.running.pop_front() else { break };
             self.first += 1;
             self.bytes -= oldest.bytes;
-            oldest.handle.await.unwrap_or_else(|why| Err(Failed::because(b"", why.to_string())))?;
+            match oldest.handle.await {
+                Ok(result) => result?,
+                // The task has panicked or was cancelled, and its path is lost.
+                Err(why) => return Err(Failed::because(b"", why.to_string())),
+            }
         }
         Ok(())
     }

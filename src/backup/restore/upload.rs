@@ -1,18 +1,21 @@
-//! Creates the members of archives below a hidden directory, many at a time.
+//! Builds the restored tree below a hidden directory, with many commands in flight.
 //!
-//! Each member becomes a [task](super::tasks). For example, an archive has the directory `d`, and then the file `d/f`.
-//! Both tasks start at once, but the second one waits until the first has learned the inode number of `d`.
+//! The tree comes from archives or from a snapshot, and later becomes visible in one step at the *target* of the
+//! restore. An archive has a *member* for each name, and each member becomes a [task](super::tasks) that sends its
+//! commands. For example, an archive has the directory `d`, and then the file `d/f`. Both tasks start at once, but the
+//! second one waits until the first has learned the inode number of `d`.
 //!
-//! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for
-//! a path: no name in an archive can lead out of the hidden directory. These rules order the tasks:
+//! The upload keeps all names that it has created in memory, and resolves paths only there. So members may come in any
+//! order, and no path in an archive can lead out of the hidden directory. A later member may replace an earlier name,
+//! and an incremental backup may delete names. These rules order the tasks:
 //!
 //! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
-//! 2. A file gets its times after its data.
-//! 3. A name is removed after all earlier tasks on its inode have ended, and is used again by the task that has removed
-//!    it.
-//! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times
-//!    would change.
-//! 5. The real deadlines come last of all, because nothing may expire during the upload.
+//! 2. A file gets its times after its data, because writing changes them.
+//! 3. The name of a file is removed only after all earlier tasks on that file have ended. If a new inode gets the name,
+//!    one task does both: it removes the old name, and then creates the new one.
+//! 4. Directories get their attributes after the last archive. If they had them earlier, new entries would inherit
+//!    default access lists and expiries, and would change the directory's times.
+//! 5. The saved deadlines are set last of all, because nothing may expire during the upload.
 
 use super::steps::{self, EPHEMERAL, StepSender};
 use super::tasks::{Failed, Tasks, shortened};
@@ -38,7 +41,7 @@ const TOO_DEEP: &str =
 /// The position of the hidden directory in [`Upload::directories`].
 const TOP: usize = 0;
 
-/// The number of an inode. The task that creates the inode sets it, and other tasks can wait for it.
+/// The number of an inode that may not exist yet. The task that creates the inode sets it, and other tasks wait for it.
 type Created = Arc<SetOnce<Ino>>;
 
 /// The attributes that a restored inode gets.
@@ -49,7 +52,7 @@ pub struct SavedAttributes {
     pub xattrs: Vec<(Bytes, Bytes)>,
 }
 
-/// Those attributes of the saved directory that the target gets only when the tree becomes visible.
+/// Those attributes of the tree's top directory that the caller gives to the target when the tree becomes visible.
 pub struct Top {
     pub quota: Quota,
     pub expiry: Option<ExpiryChange>,
@@ -59,9 +62,12 @@ pub struct Top {
 /// How much more an upload may create. With more, the step that makes the tree visible would be refused.
 #[derive(Clone, Copy)]
 pub struct Headroom {
-    /// For the names directly in the target. Each counts for its length and [`EXCHANGED_NAME_BYTES`].
+    /// The total size of the names directly in the target, which one log entry must move. Each name counts for its
+    /// length plus [`EXCHANGED_NAME_BYTES`].
     pub name_bytes: usize,
+    /// The room in the quota of files. Each new name counts as one.
     pub files: u64,
+    /// The room in the quota of bytes.
     pub bytes: u64,
 }
 
@@ -100,7 +106,8 @@ struct Directory {
 /// Any inode that is no directory.
 struct File {
     ino: Created,
-    /// The number of the newest task that creates, completes or links this inode.
+    /// The number of the newest task that creates, completes or links this inode (see rule 3). It is set as soon as the
+    /// first such task has started.
     last_task: u64,
     /// The size of its data, which counts for quotas.
     bytes: u64,
@@ -122,8 +129,8 @@ struct OpenFile {
 struct NewName {
     parent: Created,
     name: Name,
-    /// An earlier file still has the name.
-    is_taken: bool,
+    /// An earlier file still has the name in the cluster, so the task must unlink that file first.
+    needs_unlink: bool,
 }
 
 impl SavedAttributes {
@@ -159,10 +166,10 @@ impl SavedAttributes {
 }
 
 impl NewName {
-    /// Wait until the directory exists, and remove the file that still has the name.
-    async fn cleared(self, steps: &StepSender) -> Result<Location, Failure> {
+    /// Wait until the directory exists, and remove the file that still has the name. Returns the name, now free.
+    async fn make_free(self, steps: &StepSender) -> Result<Location, Failure> {
         let location = Location { parent: *self.parent.wait().await, name: self.name };
-        if self.is_taken {
+        if self.needs_unlink {
             steps.unlink(location.clone()).await?;
         }
         Ok(location)
@@ -177,7 +184,7 @@ impl Upload {
         Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
     }
 
-    /// Start the tasks for the next item of an archive.
+    /// Start the tasks for the next item of an archive: a member, or a piece of the last member's data.
     pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
         let (member, data) = match item {
             Item::Data { offset, bytes } => return self.write(offset, bytes).await,
@@ -200,7 +207,8 @@ impl Upload {
         self.make_file(member, node, data).await
     }
 
-    /// Add a copy of an inode of a snapshot, which shares its data. Only a directory can have a deadline there.
+    /// Add a copy of the inode `source` of a snapshot. The copy shares the data of the source. Snapshots leave out the
+    /// files that expire, so a copied file needs no deadline.
     pub async fn share(
         &mut self,
         path: Vec<u8>,
@@ -220,7 +228,7 @@ impl Upload {
         let task_bytes = metadata.xattr_bytes();
         let steps = self.steps.clone();
         let task = async move {
-            let at = new_name.cleared(&steps).await?;
+            let at = new_name.make_free(&steps).await?;
             let made = steps.make(at, node, metadata.changes, Bytes::new()).await?.ino;
             let _ = ino.set(made);
             steps.share(&source, made).await?;
@@ -230,13 +238,13 @@ impl Upload {
         Ok(())
     }
 
-    /// Add another name of a file in the live tree, which has so many bytes of data.
+    /// Add `path` as a hard link to the file `ino` of the live tree. `bytes` is the size of that file's data.
     pub async fn link_to_live(&mut self, path: &[u8], ino: Ino, bytes: u64) -> Result<(), Failed> {
         let file = self.push_file(Arc::new(SetOnce::from(ino)), bytes, None);
         self.add_name(path, file).await
     }
 
-    /// Wait until everything is created. The next archive then changes the tree.
+    /// Wait until all members of the current archive are created, so that the next archive can change the tree.
     pub async fn end_archive(&mut self) -> Result<(), Failed> {
         self.close_file().await?;
         self.tasks.wait_for_all().await
@@ -245,10 +253,10 @@ impl Upload {
     /// After the last archive: how many of the restored files have expired, and so will be deleted again at once.
     pub fn expired_files(&self) -> usize {
         let mut expired = 0;
-        let mut left = vec![Child::Directory(TOP)];
-        while let Some(child) = left.pop() {
+        let mut unvisited = vec![Child::Directory(TOP)];
+        while let Some(child) = unvisited.pop() {
             match child {
-                Child::Directory(directory) => left.extend(self.directories[directory].entries.values()),
+                Child::Directory(directory) => unvisited.extend(self.directories[directory].entries.values()),
                 Child::File(file) => expired += usize::from(steps::has_passed(self.files[file].expiry)),
             }
         }
@@ -257,7 +265,7 @@ impl Upload {
 
     // --- after the last archive
 
-    /// Give the directories their attributes, and let files expire as they would have.
+    /// After the last archive: give the directories their attributes, and then set all deadlines (rules 4 and 5).
     pub async fn finish(mut self) -> Result<Top, Failed> {
         let top = self.take_top()?;
         let deadlines = self.finish_directories().await?;
@@ -272,7 +280,8 @@ impl Upload {
         Ok(top)
     }
 
-    /// Take the quota and the expiry out of the attributes that the hidden directory gets.
+    /// Take the quota and the expiry out of the attributes that the hidden directory gets, and return them for the
+    /// target. The time is returned too.
     fn take_top(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
@@ -282,12 +291,12 @@ impl Upload {
         Ok(Top { quota, expiry, mtime: changes.mtime })
     }
 
-    /// Start a task for each directory, which removes its ephemeral files and sets its attributes. Returns the
-    /// deadlines of all inodes that remain.
+    /// Start a task for each directory, which sets its attributes. The task first removes the directory's ephemeral
+    /// files, because the sessions that owned them are not restored. Returns the deadlines of all inodes that remain.
     async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
         let mut deadlines = HashMap::new();
-        let mut left = vec![TOP];
-        while let Some(position) = left.pop() {
+        let mut unvisited = vec![TOP];
+        while let Some(position) = unvisited.pop() {
             let directory = &mut self.directories[position];
             let ino = *directory.ino.wait().await;
             let metadata = std::mem::take(&mut directory.metadata);
@@ -298,7 +307,7 @@ impl Upload {
             let mut ephemeral_names = Vec::new();
             for (name, child) in &directory.entries {
                 match *child {
-                    Child::Directory(below) => left.push(below),
+                    Child::Directory(below) => unvisited.push(below),
                     Child::File(file) => {
                         let file = &self.files[file];
                         if file.expiry == EPHEMERAL {
@@ -330,7 +339,8 @@ impl Upload {
         self.files.len() - 1
     }
 
-    /// Create anything but a directory. `data` is the whole content of a regular file. Without it, the content follows.
+    /// Create anything but a directory. `data` is the whole content of a small regular file. If a regular file comes
+    /// without `data`, its content follows in further items, and the file becomes the open file.
     async fn make_file(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
         let mut metadata = SavedAttributes::of(&member);
         let Member { path, kind, .. } = member;
@@ -342,8 +352,9 @@ impl Upload {
         let ino = Created::default();
         let file = self.push_file(ino.clone(), data_bytes, expiry);
 
-        // A file whose content follows is created with its full size, because it may end with a hole. After the
-        // content, it gets its times again, and its extended attributes.
+        // A file whose content follows is created with its full size, because it may end with a hole. Writing changes
+        // the times, and removes the attribute with the file's capabilities. So `close_file` sets the times again, and
+        // only then the extended attributes.
         if let MemberKind::File(content) = kind
             && data.is_none()
         {
@@ -357,7 +368,7 @@ impl Upload {
         let task_bytes = data.len() + metadata.xattr_bytes();
         let steps = self.steps.clone();
         let task = async move {
-            let at = new_name.cleared(&steps).await?;
+            let at = new_name.make_free(&steps).await?;
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
@@ -396,23 +407,25 @@ impl Upload {
     /// Add `path` as another name of the earlier file `to`.
     pub async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
         let Some(Child::File(file)) = self.find(to) else { return Err(Failed::link(path, to)) };
-        // tar writes a file that it was given twice as a link to itself.
+        // If tar is given the same path twice, it writes the second one as a link to itself.
         if self.find(path) == Some(Child::File(file)) {
             return Ok(());
         }
-        if to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/")) {
+        let is_file_below_link = to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/"));
+        if is_file_below_link {
             return Err(Failed::because(path, "it is a link to a file in the directory that it replaces"));
         }
         self.add_name(path, file).await
     }
 
+    /// Start a task that adds `path` as a hard link to the file at this position.
     async fn add_name(&mut self, path: &[u8], file: usize) -> Result<(), Failed> {
         let new_name = self.name_file(path, file).await?;
         let ino = self.files[file].ino.clone();
         let steps = self.steps.clone();
         let task = async move {
             let ino = *ino.wait().await;
-            let at = new_name.cleared(&steps).await?;
+            let at = new_name.make_free(&steps).await?;
             steps.link(ino, at).await
         };
         self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
@@ -430,7 +443,8 @@ impl Upload {
         Some(at)
     }
 
-    /// Enter a file at this path in memory, and create the directories above it.
+    /// Give the file at this position the name `path` in memory, and create the missing directories above it. The
+    /// caller's task creates the returned name in the cluster.
     async fn name_file(&mut self, path: &[u8], file: usize) -> Result<NewName, Failed> {
         let parent_end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
         let parent = self.ensure_directory(&path[..parent_end], IfFile::Fail).await?;
@@ -454,6 +468,7 @@ impl Upload {
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
+                // One member may cause only a limited depth of missing directories to be created.
                 _ if path.len() - end > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
@@ -461,6 +476,7 @@ impl Upload {
         Ok(at)
     }
 
+    /// Start a task that creates a directory in the directory at the position `parent`. Returns the new position.
     async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
         let directory = self.directories.len();
         let ino = Created::default();
@@ -470,7 +486,7 @@ impl Upload {
 
         let steps = self.steps.clone();
         let task = async move {
-            let at = new_name.cleared(&steps).await?;
+            let at = new_name.make_free(&steps).await?;
             let made = steps.make(at, NewNode::Directory, AttributeChanges::default(), Bytes::new()).await?;
             let _ = ino.set(made.ino);
             Ok(())
@@ -485,15 +501,19 @@ impl Upload {
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
-            // What the old child has used is not given back, so the headroom would be too small from now on.
+            // The headroom does not get back what the replaced child has used. From now on it would be too small, and
+            // could refuse a tree that fits. So leave the check to the step that makes the tree visible.
             self.headroom = None;
         }
         self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
         self.vacate(parent, valid, old).await
     }
 
-    /// Prepare a name for its next use. If the `old` child is a file, wait until a task may remove it. If it is a
-    /// directory, remove it here, with its content.
+    /// Prepare the removal of `old`, the child that has had this name so far.
+    ///
+    /// For a file, this waits until all tasks on the file have ended, and leaves the unlink to the caller's task.
+    /// For a directory, it waits for all tasks, because any of them may work below the directory, and then removes the
+    /// directory with its content.
     async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<NewName, Failed> {
         let parent = self.directories[parent].ino.clone();
         match old {
@@ -506,10 +526,11 @@ impl Upload {
                 removed.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
             }
         }
-        Ok(NewName { parent, name, is_taken: matches!(old, Some(Child::File(_))) })
+        Ok(NewName { parent, name, needs_unlink: matches!(old, Some(Child::File(_))) })
     }
 
-    /// If an increment lists the `names` of a directory, remove all its other entries: they were deleted.
+    /// In an incremental backup, a directory lists all its `names`. Remove the directory's other entries, because they
+    /// were deleted after the previous backup. Other archives have no such list.
     async fn keep_only(&mut self, directory: usize, names: Option<&[ListedName]>) -> Result<(), Failed> {
         let Some(names) = names else { return Ok(()) };
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
@@ -519,7 +540,7 @@ impl Upload {
             let Ok(name) = Name::new(&name) else { continue };
             let vacated = self.vacate(directory, name, Some(old)).await?;
             let steps = self.steps.clone();
-            let task = async move { vacated.cleared(&steps).await.map(drop) };
+            let task = async move { vacated.make_free(&steps).await.map(drop) };
             self.tasks.start(self.directories[directory].path.clone(), 0, task).await?;
         }
         Ok(())
