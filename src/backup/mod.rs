@@ -1,8 +1,9 @@
 //! Saves a tree into a tar [archive](crate::archive), and restores a tree from archives or from a snapshot.
 //!
 //! For example, `keelfs backup` asks a node for a view at the log entry 500, and writes all files of that view into an
-//! archive, while programs go on changing the live tree. The next night, it writes an *increment*: an archive with only
-//! what the entries after 500 have changed. A full backup and its increments form a chain.
+//! archive, while programs go on changing the live tree. That archive is a full backup. The next night, the command
+//! writes an *increment*: an archive with only what the entries after 500 have changed. A full backup and its
+//! increments form a chain.
 //!
 //! Invariants:
 //!
@@ -11,11 +12,11 @@
 //!
 //! | part | contents |
 //! |---|---|
-//! | [`source`] | a [view](crate::proxy::View), a snapshot, or the disk of a stopped node |
-//! | [`save`] | from a source to an archive |
-//! | [`restore`] | from archives or a snapshot to a hidden directory, which one log entry makes visible |
-//! | [`series`] | a directory of chains: full backups with their increments |
-//! | [`verify`] | reads archives and chains to their end |
+//! | [`source`] | what a backup reads: a [view](crate::proxy::View), a snapshot, or the disk of a stopped node |
+//! | [`save`] | writes the tree of a source into an archive |
+//! | [`restore`] | builds a tree from archives or a snapshot in a hidden directory, and then makes the tree visible |
+//! | [`series`] | the directory in which nightly backups keep their chains |
+//! | [`verify`] | checks whether archives and chains can be restored |
 //! | [`nightly`] | the rules of the nightly backup |
 //!
 //! Deliberately absent: arguments, settings of this machine, signals and the terminal. The command line has them.

@@ -1,14 +1,16 @@
-//! Walks through a tree, and writes its members into an archive.
+//! Walks through a tree, and writes it into a tar archive. Each name in the tree becomes one *member* of the archive.
 //!
-//! A directory is read in pages. The directory itself is written first, then the files of a page, and then the
-//! subdirectories of that page. So the memory holds only one page of each directory on the current path, and the first
-//! name of each file with hard links. The attributes and contents of small files are read ahead, many at a time.
+//! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
+//! then the subdirectories of that page. A file with hard links is written under the first name that the walk finds,
+//! and its other names become links to that name. So the memory holds only one page of each directory on the current
+//! path, and these first names. The attributes and contents of small files are read ahead, many at a time.
 //!
-//! An increment contains what has changed since an earlier entry:
+//! An *increment* contains only what has changed since the log entry of an earlier backup:
 //!
-//! * All names of an inode that has changed. Each rename and each new link changes the inode.
-//! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
-//! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
+//! * All names of an inode that has changed. A rename or a new link counts as a change of the inode.
+//! * Everything below a directory that was moved ([`Details::moved`]). The inodes there have not changed, but the
+//!   earlier backup has them at other paths.
+//! * With each directory that is written, the list of all its names. A restore deletes the names that the list lacks.
 
 use super::nightly::record::is_record;
 use super::source::{PIECE_BYTES, Source};
@@ -30,7 +32,8 @@ const FILES_AHEAD: usize = 64;
 const SMALL_BYTES: u64 = 128 << 10;
 /// Larger files are read in pieces, so many at a time.
 const PIECES_AHEAD: usize = 8;
-/// The intact parts of a damaged file get another name, so that no program takes them for the file.
+/// The intact parts of a damaged file are saved under its name with this suffix, so that no program mistakes them for
+/// the complete file.
 pub const DAMAGED_SUFFIX: &str = ".keelfs-damaged";
 
 /// What an archive lacks.
@@ -64,10 +67,10 @@ struct Walk<'a, 'w> {
     writer: &'a mut Writer<'w>,
     /// For an increment: the log entry of the backup before it.
     since: Option<LogIndex>,
-    /// The first name of each file with hard links.
-    linked: HashMap<Ino, FirstName>,
+    /// The first name of each file with hard links that the walk has found so far.
+    first_names: HashMap<Ino, FirstName>,
     omitted: Omitted,
-    /// Gets the members and the bytes so far.
+    /// Is called with the number of members and of bytes that were written so far.
     progress: &'a mut dyn FnMut(u64, u64),
     /// The saved directory.
     top: &'a TreePath,
@@ -76,7 +79,7 @@ struct Walk<'a, 'w> {
 /// The first name of a file with hard links. The other names are written as links to it.
 struct FirstName {
     path: Vec<u8>,
-    /// This archive contains the file. If not, an earlier one does, under this name.
+    /// Whether this archive contains the file. If not, the file is unchanged, and an earlier archive has it at `path`.
     is_written: bool,
 }
 
@@ -86,7 +89,7 @@ struct OpenDirectory {
     /// Everything below the directory is written: this is a full backup, or the directory or one above it was moved.
     saves_all: bool,
     ino: Ino,
-    /// The cookie of the last entry that was read.
+    /// The position (cookie) of the last entry that was listed, or 0 before the first page.
     after: u64,
     /// The subdirectories in the current page that are still to be written.
     subdirectories: IntoIter<DirectoryEntry>,
@@ -100,12 +103,12 @@ struct Prefetched {
     target: Bytes,
     /// The content of a small file without holes.
     content: Option<Bytes>,
-    /// Set if the file is damaged. See [`Source::intact_parts`].
+    /// Set if the file is damaged on the disk of a stopped node: the ranges of the file that can still be read.
     intact_parts: Option<Vec<Segment>>,
 }
 
-/// Write the directory `top`, or only what has changed there `since` a log entry. `progress` gets the number of the
-/// members and of the bytes so far.
+/// Write the tree below the directory `top`. With `since`, write an increment: only what the log entries after `since`
+/// have changed. `progress` is called with the number of members and of bytes that were written so far.
 pub async fn save(
     source: &Source,
     top: &TreePath,
@@ -113,7 +116,8 @@ pub async fn save(
     writer: &mut Writer<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Omitted, Error> {
-    let mut walk = Walk { source, writer, since, linked: HashMap::new(), omitted: Omitted::default(), progress, top };
+    let mut walk =
+        Walk { source, writer, since, first_names: HashMap::new(), omitted: Omitted::default(), progress, top };
     walk.run().await?;
     Ok(walk.omitted)
 }
@@ -130,6 +134,7 @@ impl Walk<'_, '_> {
         // The directories from the top down to the current one.
         let mut stack = vec![self.open_directory(top, Vec::new(), is_moved).await?];
         while let Some(directory) = stack.last_mut() {
+            // Descend into the next subdirectory of the current page.
             if let Some(entry) = directory.subdirectories.next() {
                 let path = join(&directory.path, &entry);
                 let below = self.open_directory(entry.attributes, path, directory.saves_all).await?;
@@ -137,6 +142,7 @@ impl Walk<'_, '_> {
                 continue;
             }
 
+            // The page is done. Write the files of the next page, or leave the directory after its last page.
             let page = self.source.next_page(directory.ino, &mut directory.after).await;
             let Some(page) = page.map_err(|failure| self.failed(&directory.path, failure))? else {
                 stack.pop();
@@ -161,16 +167,17 @@ impl Walk<'_, '_> {
         let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
         let saves_all = parent_saves_all || self.since.is_none_or(|since| details.moved > since);
         let is_top = path.is_empty();
-        let mut is_written = saves_all || is_top || self.is_newer(&found);
+        let mut belongs_to_backup = saves_all || is_top || self.has_changed(&found);
 
+        // In an increment, a directory lists its names, and is also written if one of its files is.
         let mut names = None;
         if self.since.is_some() {
             let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;
             names = Some(listed);
-            is_written |= has_included_files;
+            belongs_to_backup |= has_included_files;
         }
 
-        if is_written {
+        if belongs_to_backup {
             let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
             self.writer.member(&member)?;
         }
@@ -202,10 +209,10 @@ impl Walk<'_, '_> {
             } else if directory.saves_all || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
-                // An earlier archive has this file. If another name of it is in a moved directory, that name is
-                // written as a link to this one.
+                // This file is unchanged, so an earlier archive has it under this name. The walk may still find another
+                // name of the file below a moved directory. That name can then be written as a link, without the data.
                 let first = FirstName { path: join(&directory.path, &entry), is_written: false };
-                self.linked.entry(entry.attributes.ino).or_insert(first);
+                self.first_names.entry(entry.attributes.ino).or_insert(first);
             }
         }
 
@@ -226,6 +233,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
+    /// Write the member for anything but a directory or a socket, and the data of a regular file.
     async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
         if let Some(intact_parts) = &found.intact_parts {
@@ -233,13 +241,13 @@ impl Walk<'_, '_> {
         }
 
         // Only the first name of a file gets its data and its extended attributes.
-        if let Some(first) = self.linked.get(&attributes.ino) {
+        if let Some(first) = self.first_names.get(&attributes.ino) {
             let mut link = member(path, &attributes, &found.details, MemberKind::Link { to: first.path.clone() });
             link.xattrs.clear();
             return Ok(self.writer.member(&link)?);
         }
         if attributes.nlink > 1 {
-            self.linked.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
+            self.first_names.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
         }
 
         let rdev = attributes.rdev;
@@ -248,6 +256,7 @@ impl Walk<'_, '_> {
             FileKind::Fifo => MemberKind::Fifo,
             FileKind::CharDevice => MemberKind::CharDevice { rdev },
             FileKind::BlockDevice => MemberKind::BlockDevice { rdev },
+            // Only a regular file remains.
             _ => {
                 let segments =
                     self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
@@ -271,9 +280,11 @@ impl Walk<'_, '_> {
     async fn write_damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, intact: &[Segment]) -> Result<(), Error> {
         let DirectoryEntry { name, attributes, .. } = &found.entry;
         self.omitted.damaged.push(self.top.join(&path));
-        if intact.is_empty() || name.as_bytes().len() + DAMAGED_SUFFIX.len() > NAME_BYTES_MAX {
+        let has_room_for_suffix = name.as_bytes().len() + DAMAGED_SUFFIX.len() <= NAME_BYTES_MAX;
+        if intact.is_empty() || !has_room_for_suffix {
             return Ok(());
         }
+
         let content = Content { size: attributes.size, segments: Some(intact.into()) };
         let new_path = [&path[..], DAMAGED_SUFFIX.as_bytes()].concat();
         self.writer.member(&member(new_path, attributes, &found.details, MemberKind::File(content.clone())))?;
@@ -298,16 +309,19 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Whether a file belongs to the backup wherever it is: it has changed, or another name of it is already there.
+    /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
+    /// archive already has the file under another name.
     fn is_included(&self, file: &Attributes) -> bool {
-        self.is_newer(file) || self.linked.get(&file.ino).is_some_and(|first| first.is_written)
+        self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
     }
 
-    fn is_newer(&self, found: &Attributes) -> bool {
+    /// Whether the inode has changed since the earlier backup. For a full backup, every inode counts as changed.
+    fn has_changed(&self, found: &Attributes) -> bool {
         self.since.is_none_or(|since| found.change > since)
     }
 
-    /// Whether the top directory or one above it was moved, so that the earlier backup was one of another directory.
+    /// Whether the top directory or one above it was moved since the earlier backup. That backup may then have saved
+    /// another directory at the same path, so the increment must contain everything.
     async fn is_moved(&self, top: Ino) -> Result<bool, Failure> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;
@@ -331,8 +345,11 @@ impl Walk<'_, '_> {
     }
 }
 
-/// Run a read in a task of its own. Otherwise nobody would poll a read ahead while an earlier file is written. That
-/// read would miss its deadline, or keep its place at the connection, for which the reads of the earlier file wait.
+/// Run a read in a task of its own, so that it makes progress while the caller does other work.
+///
+/// A buffered stream polls its futures only while the caller waits for the next item. So without tasks, the reads ahead
+/// would stand still while a large file is written. They would miss their deadlines. They would also keep their places
+/// among the requests in flight on the connection, and the reads of the large file would wait for these places.
 pub(super) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
     AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }
@@ -360,6 +377,8 @@ async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<Prefetched,
     Ok(Prefetched { entry: entry.clone(), details, target, content, intact_parts })
 }
 
+/// Describe an inode for the archive. The extended attributes in which the root records the nightly backups are left
+/// out, because they describe the cluster and not its files.
 fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind) -> Member {
     let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
     let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();

@@ -1,4 +1,7 @@
-//! The directory of the nightly backups.
+//! Lists and names the archives in a directory of nightly backups.
+//!
+//! An archive is a full backup, or an *increment*, which has only the changes since the archive before it. A full
+//! backup and the increments after it form a chain. The names of the files show the chains:
 //!
 //! ```text
 //! keelfs-backups                                  marks the directory
@@ -6,7 +9,8 @@
 //! 000002-2027-01-01T030000Z-changes.tar.zst       each increment continues the archive before it
 //! ```
 //!
-//! The numbers give the order, because a clock may be wrong. Files with other names are never touched.
+//! The number at the beginning of a name gives the order, and not the time, because a clock may be wrong. Files with
+//! other names are never touched.
 
 use crate::archive::{Reader, Start};
 use crate::client::{Error, Result};
@@ -17,7 +21,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Without this file, the directory is taken for a mount point without its mount.
+/// The file that marks a directory of nightly backups. The directory may be the mount point of a backup disk. While
+/// that disk is not mounted, the file is absent, and the directory is refused.
 const MARKER: &str = "keelfs-backups";
 const MARKER_TEXT: &str = "This directory has the nightly backups of keelfs. Keep this file.\n\
                            `keelfs verify DIRECTORY` checks them, and `keelfs restore DIRECTORY` loads the newest one.\n";
@@ -44,7 +49,7 @@ pub struct Archive {
 }
 
 impl Series {
-    /// Mark an existing directory, unless it is marked.
+    /// Create the marker file in an existing directory, unless the directory has that file already.
     pub fn create(directory: &Path) -> Result {
         let marker = directory.join(MARKER);
         if marker.exists() {
@@ -53,6 +58,7 @@ impl Series {
         durable::replace(&marker, MARKER_TEXT.as_bytes(), 0o644).map_err(|why| failed("write to", directory, &why))
     }
 
+    /// List the archives in a directory. Fails if the directory lacks the marker file.
     pub fn open(directory: &Path) -> Result<Series> {
         let unusable = |why: io::Error| failed("use", directory, &why);
         match directory.join(MARKER).metadata() {
@@ -71,20 +77,21 @@ impl Series {
             let is_part = path.extension().is_some_and(|extension| extension == "part");
             if is_part && Archive::parse(path.with_extension("")).is_some() {
                 series.unfinished.push(path);
-            } else {
-                series.archives.extend(Archive::parse(path));
+            } else if let Some(archive) = Archive::parse(path) {
+                series.archives.push(archive);
             }
         }
         series.archives.sort_by_key(|archive| (archive.number, archive.time));
         Ok(series)
     }
 
-    /// Each full backup with its increments, oldest first. The first chain may have lost its full backup.
+    /// Each full backup with its increments, oldest first. If the oldest full backup was deleted, the first chain
+    /// begins with an increment.
     pub fn chains(&self) -> Vec<&[Archive]> {
         self.archives.chunk_by(|_, next| !next.is_full).collect()
     }
 
-    /// Whether the names show that the newest chain has lost an archive.
+    /// Whether the newest chain has lost an archive: the chain lacks its full backup, or its numbers skip one.
     pub fn has_gap(&self) -> bool {
         let Some(chain @ [first, ..]) = self.chains().pop() else { return false };
         !first.is_full || chain.windows(2).any(|pair| pair[1].number - pair[0].number > 1)
@@ -119,8 +126,11 @@ impl Archive {
     }
 }
 
-/// The archives that a restore of this path needs, in order. The path is a directory of nightly backups, which stands
-/// for its newest backup, or an increment in such a directory. `None`: the path is any other file.
+/// The archives that a restore of `path` must load, beginning with the full backup.
+///
+/// * If `path` is a directory of nightly backups, these are the archives of its newest chain.
+/// * If `path` is an increment in such a directory, they are the archives of its chain up to that increment.
+/// * For any other file, the result is `None`.
 pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     let series = if path.is_dir() {
         Series::open(path)?
@@ -138,43 +148,52 @@ pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     Ok(Some(chain.iter().map(|archive| archive.path.clone()).collect()))
 }
 
-/// Why an archive cannot be restored after the one before it. `None`: it can.
+/// Why the archive `next` cannot be restored at its place in a list of archives. `None`: it can.
 ///
-/// Each archive is given by its start, which is `None` if another program has written the archive. The outer option of
-/// `last` is `None` if no archive comes before.
-pub fn misplaced(last: Option<Option<&Start>>, next: Option<&Start>) -> Option<String> {
-    let since = next.and_then(|next| next.since);
-    let Some(last) = last else {
-        return since.map(|since| {
-            format!(
-                "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
-            )
-        });
-    };
+/// `previous` is `None` if `next` is the first in the list. Each archive is given by its [`Start`], the header in which
+/// a backup describes itself. The archive of another program has no such header, and is given as `None`.
+pub fn misplaced(previous: Option<Option<&Start>>, next: Option<&Start>) -> Option<String> {
+    match previous {
+        None => misplaced_as_first(next),
+        Some(previous_start) => misplaced_after(previous_start, next),
+    }
+}
 
-    // Any further archive must be an increment that continues the one before.
-    let (Some(next), Some(since)) = (next, since) else {
+/// Why a restore cannot begin with this archive: it is an increment. `None`: the restore can.
+pub(super) fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
+    let since = first?.since?;
+    Some(format!(
+        "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
+    ))
+}
+
+/// Why `next` is not an increment that continues `previous`. `None`: it is such an increment.
+pub(super) fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option<String> {
+    let Some(next @ &Start { since: Some(since), .. }) = next else {
         return Some("it is not an incremental backup, and --then needs one that was made with --since".into());
     };
-    let Some(last) = last else {
+    let Some(previous) = previous else {
         return Some("it is an incremental backup, and the archive before it is no backup".into());
     };
-    if last.cluster != next.cluster || last.path != next.path {
+    if previous.cluster != next.cluster || previous.path != next.path {
         return Some(format!(
             "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
-            next.path, next.cluster, last.path, last.cluster
+            next.path, next.cluster, previous.path, previous.cluster
         ));
     }
-    if since > last.entry || next.entry < last.entry {
+
+    // The increment has the changes of the log entries after `since`, up to `next.entry`. It may overlap the previous
+    // archive, but must neither leave a gap nor end earlier.
+    if since > previous.entry || next.entry < previous.entry {
         return Some(format!(
             "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
-            next.entry, last.entry
+            next.entry, previous.entry
         ));
     }
     None
 }
 
-/// Read which backup this file is.
+/// Read the header in which a backup describes itself. Fails for the archive of another program.
 pub fn start_of(archive: &Path) -> Result<Start, String> {
     let file = File::open(archive).map_err(|why| plain(&why))?;
     Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())

@@ -1,7 +1,10 @@
 //! What a backup reads: a cluster, or the disk of a stopped node.
 //!
-//! Both answer the same queries, so [`save`](super::save) need not know which one it reads. Only a disk can have a file
-//! of which parts are lost, because a cluster repairs such parts from its other nodes.
+//! Both answer the same queries, so [`save`](super::save) need not know which one it reads. They differ if a disk has
+//! damaged data. A cluster repairs the data from its other nodes. A stopped node cannot, so a backup of its disk saves
+//! only the intact parts of a damaged file.
+//!
+//! A [`Segment`] here is a range of bytes in a file of the tree, and has nothing to do with the segments of the log.
 
 use crate::archive::{SavedSchedule, Segment};
 use crate::client::{Client, TreePath};
@@ -16,6 +19,7 @@ use std::sync::Arc;
 pub const PIECE_BYTES: u64 = 1 << 20;
 /// Damage is located in blocks of this size.
 const BLOCK_BYTES: u64 = 4096;
+/// A directory is listed in pages of at most so many entries.
 const PAGE_ENTRIES: u32 = 1000;
 
 /// A tree that does not change.
@@ -23,7 +27,7 @@ const PAGE_ENTRIES: u32 = 1000;
 pub enum Source {
     /// The client answers as of a view or a snapshot.
     Cluster(Client),
-    /// The state and the log of a stopped node. Paths begin at `root`.
+    /// The state and the log of a stopped node. Paths are resolved from the directory `root`.
     Disk { tree: Arc<StoredTree>, root: Ino },
 }
 
@@ -35,6 +39,7 @@ impl Source {
         }
     }
 
+    /// Answer a query. `T` is the type of the answer to that query.
     pub async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         match self {
             Source::Cluster(client) => client.ask(ask).await,
@@ -59,7 +64,9 @@ impl Source {
         Ok(at)
     }
 
-    /// The entries of a directory after the cookie `after`, which moves on. `None`: there are no more.
+    /// The next entries of a directory. `None`: there are no more.
+    ///
+    /// `after` is the position (cookie) of the last entry that was read, or 0 at the beginning. The call advances it.
     pub(super) async fn next_page(&self, ino: Ino, after: &mut u64) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
         let entries = self.ask(ask::read_directory(ino, *after, PAGE_ENTRIES)).await?.entries;
         let Some(last) = entries.last() else { return Ok(None) };
@@ -67,7 +74,7 @@ impl Source {
         Ok(Some(entries))
     }
 
-    /// Where a file has data. `None`: it has no holes.
+    /// The ranges in which a file with holes has data. `None`: the file has no holes.
     pub(super) async fn segments(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
         if file.allocated == file.size {
             return Ok(None);
@@ -99,9 +106,10 @@ impl Source {
         let is_intact = |offset, length: u64| tree.read(file.ino, offset, length as u32).is_ok();
         let mut intact = Vec::new();
         let mut is_damaged = false;
+        // Try to read the file piece by piece, skipping its holes. `end` is where the last piece has ended.
         let mut end = 0;
-        while let Some(data) = self.next_data(file.ino, end).await? {
-            let start = data - data % BLOCK_BYTES;
+        while let Some(data_offset) = self.next_data(file.ino, end).await? {
+            let start = data_offset - data_offset % BLOCK_BYTES;
             end = file.size.min(start + PIECE_BYTES);
             if is_intact(start, PIECE_BYTES) {
                 append(&mut intact, start, end - start);
@@ -121,7 +129,8 @@ impl Source {
         Ok(is_damaged.then_some(intact))
     }
 
-    /// The schedules of snapshots. The list is empty with a scoped certificate, and with nodes of earlier releases.
+    /// The schedules by which the cluster takes snapshots. The list is empty if the query is refused, because the
+    /// client has a scoped certificate, or because the node runs a release without schedules.
     pub async fn schedules(&self) -> Result<Vec<SavedSchedule>, Failure> {
         let schedules = match self.ask(ask::snapshot_settings()).await {
             Err(Failure::Refused(Refusal::NotPermitted | Refusal::Unsupported)) => Vec::new(),

@@ -1,6 +1,9 @@
-//! Checks whether archives can be restored. It reads them to their end as a restore would, but needs no cluster.
+//! Checks whether archives can be restored.
+//!
+//! A backup has its checksum at its end. So each archive is read completely, as a restore would read it, but no cluster
+//! is needed. In a chain, each incremental backup must also continue the archive before it.
 
-use super::series::{Archive, failed, misplaced};
+use super::series::{Archive, failed, misplaced_after, misplaced_as_first};
 use crate::archive::{Item, Reader, Start};
 use crate::client::{Error, ErrorKind, Result};
 use rustix::fs::{Advice, fadvise};
@@ -8,7 +11,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Gets the members and the bytes that were read of the current archive.
+/// Is called with the number of names and the bytes of data that were read from the current archive so far.
 pub type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 
 /// The result for one archive.
@@ -16,21 +19,23 @@ pub struct Verdict {
     pub path: PathBuf,
     /// Why the archive cannot be restored. `None`: it can.
     pub error: Option<String>,
+    /// The number of names that were read from the archive.
     pub members: u64,
-    /// `None`: another program has written the archive, or it cannot be read.
+    /// The header in which a backup describes itself. `None`: another program has written the archive, or the header
+    /// cannot be read.
     pub start: Option<Start>,
 }
 
-/// Verify each archive of a chain. An increment fails too if it does not continue the archive before it, or if that
-/// archive fails.
+/// Verify each archive of a chain. An intact incremental backup gets an error too if it does not continue the archive
+/// before it, or if that archive has an error.
 pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
     let mut verdicts: Vec<Verdict> = Vec::new();
     for archive in chain {
         let mut verdict = of_file(&archive.path, progress)?;
         let broken_chain = match verdicts.last() {
             Some(last) if last.error.is_some() => Some("it continues an archive that cannot be restored".into()),
-            Some(last) => misplaced(Some(last.start.as_ref()), verdict.start.as_ref()),
-            None => misplaced(None, verdict.start.as_ref()).map(|_| "its full backup is missing".into()),
+            Some(last) => misplaced_after(last.start.as_ref(), verdict.start.as_ref()),
+            None => misplaced_as_first(verdict.start.as_ref()).map(|_| "its full backup is missing".into()),
         };
         verdict.error = verdict.error.or(broken_chain);
         verdicts.push(verdict);
@@ -55,8 +60,8 @@ pub fn check_intact(Verdict { path, error, .. }: &Verdict) -> Result {
 /// Verify one archive. This fails only if the file cannot be opened; other errors are in the verdict.
 pub fn of_file(path: &Path, progress: Progress) -> Result<Verdict> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
-    // A new archive would be read from the page cache, and not from the disk. If its pages cannot be dropped, they are
-    // used.
+    // An archive that was just written is still in the page cache. Drop its pages, so that the copy on the disk is
+    // verified. If that fails, the cached pages are verified instead.
     let _ = fadvise(&file, 0, None, Advice::DontNeed);
     Ok(of_stream(path, Box::new(file), progress))
 }
@@ -68,6 +73,7 @@ pub fn of_stream(path: &Path, input: Box<dyn Read + Send>, progress: Progress) -
     verdict
 }
 
+/// Read an archive to its end, and fill in `start` and `members` of the verdict on the way.
 fn read(input: Box<dyn Read + Send>, verdict: &mut Verdict, progress: Progress) -> Result<(), String> {
     let mut reader = Reader::open(input)?;
     verdict.start.clone_from(&reader.start);
