@@ -15,8 +15,9 @@
 //! }
 //! ```
 
-// The other modules are the program. Their released names keep compiling, but they are not meant for users, and their
-// enums gain variants. docs/architecture.md says what each contains and may import. To see their documentation:
+// Only `client` is meant for users. The other modules make up the program `keelfs`. Some of them are public, and names
+// that a release has had keep compiling, but their enums may gain variants. docs/architecture.md says what each module
+// contains and may import. To see their documentation:
 // `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
 
 pub mod client;

@@ -32,15 +32,17 @@ const PAGE_ENTRIES: u32 = 1000;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) proxy: Proxy,
-    /// If set, queries go to this view instead of the current state.
+    /// If set, queries go to this view, the state at one log index, instead of the current state.
     view: Option<Arc<View>>,
-    /// Where paths begin. A client whose root is in a snapshot is only for reading.
+    /// The directory where paths begin: the root of the tree, or the root of a snapshot. A client whose root is in a
+    /// snapshot must only be used for reading.
     pub(crate) root: Ino,
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
     pub(crate) timeout: Duration,
     credentials: Credentials,
     /// Applies to new files and directories whose mode the caller does not choose.
     pub(crate) umask: u32,
+    /// Makes this client's conditional writes to one file wait for each other.
     pub(super) queues: Arc<WriteQueues>,
     /// The tasks that give back locks and views in the background. [`Client::close`] waits for them.
     releases: TaskTracker,
@@ -49,7 +51,7 @@ pub struct Client {
 /// A position in the listing of a directory.
 pub struct Pages {
     directory: Ino,
-    /// The cookie of the last entry that was read.
+    /// The *cookie* of the last entry that was read: the number that marks its position. 0 is before the first entry.
     after: u64,
 }
 
@@ -72,7 +74,7 @@ impl Client {
         tokio::join!(self.proxy.close(), self.releases.wait());
     }
 
-    /// Public for the simulation, which has connections of its own.
+    /// A client that uses this proxy. It is public for the simulation, which makes its own connections.
     #[doc(hidden)]
     pub fn new(proxy: Proxy, timeout: Duration) -> Client {
         Client {
@@ -92,22 +94,23 @@ impl Client {
         Client { proxy: self.proxy.sibling(), ..self.clone() }
     }
 
-    /// Run a task that gives back a lock or a view. Without a runtime, nothing is done, and the cluster takes these
-    /// back after a while.
+    /// Run a task in the background that gives back a lock or a view. Destructors call this, perhaps outside a tokio
+    /// runtime. The task then does not run, and the cluster ends the lock or the view by itself after a while.
     pub(super) fn release(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             self.releases.spawn_on(task, &runtime);
         }
     }
 
-    /// A sender for commands that must be executed in the current session, and not in a later one.
+    /// The current session, with this client's credentials and timeout. Commands that are sent with the result are
+    /// executed in that session or not at all, whereas [`Client::submit`] may move on to a new session.
     pub(super) async fn sender(&self) -> Result<Sender, Failure> {
         let session = Box::pin(self.proxy.session(self.deadline())).await?;
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
-    /// A client that answers queries from this view. Contents are of the view only if they are read with
-    /// [`Client::bytes`].
+    /// A client that answers queries from this view. To get the contents that files have in the view, read them with
+    /// [`Client::bytes`]: [`Client::read`] and [`Client::open`] always read the current contents.
     pub(crate) fn as_of(&self, view: Arc<View>) -> Client {
         Client { view: Some(view), ..self.clone() }
     }
@@ -122,7 +125,7 @@ impl Client {
         Instant::now() + self.timeout
     }
 
-    /// Send a query, and return what its answer contains.
+    /// Send a query, and return the value in its answer. An `Ask<T>` is a query whose answer contains a `T`.
     pub(crate) async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(self.query(ask.query).await?)
     }
@@ -153,7 +156,8 @@ impl Client {
     /// Execute a command, and return its reply.
     pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
         match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
-            // A command reads no stored data, so its response was unreadable. The command may have been executed.
+            // `Damaged` means that stored data or a response was unreadable. A command reads no stored data, so here it
+            // was the response. The command may therefore have been executed.
             Err(Failure::Damaged(_)) => Err(Failure::Unknown),
             reply => reply,
         }
@@ -164,12 +168,14 @@ impl Client {
         if self.root == Ino::ROOT {
             return self.ask(ask::resolve(path.as_bytes())).await;
         }
-        // In a snapshot, look up one name after the other. A snapshot does not change between these steps.
-        let mut at = self.ask(ask::attributes(self.root)).await?;
-        for name in path.as_bytes().split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            at = self.ask(ask::lookup(at.ino, Name::new(name).or(Err(Refusal::Invalid))?)).await?;
+        // This client reads a snapshot, but the query above begins at the root of the live tree. So look up one name
+        // after the other. A snapshot does not change between these steps.
+        let mut found = self.ask(ask::attributes(self.root)).await?;
+        for part in path.as_bytes().split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
+            let name = Name::new(part).or(Err(Refusal::Invalid))?;
+            found = self.ask(ask::lookup(found.ino, name)).await?;
         }
-        Ok(at)
+        Ok(found)
     }
 
     /// A part of a file, from the view if this client has one.
@@ -225,7 +231,8 @@ impl Client {
         let Some((parent, _)) = path.split() else { return Ok(mode) };
         match self.default_acl(&parent).await {
             Ok(Some(_)) => Ok(mode),
-            // After a refusal, the write will fail too, and has the better message.
+            // If the query was refused, as for a missing directory, the caller's write will fail too. That failure has
+            // the better message, so the refusal is ignored here.
             Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
             Err(failure) => Err(Error::from(failure).during("write", path)),
         }
@@ -236,7 +243,7 @@ impl Client {
         self.xattr(ino, AclKind::Default.name().into()).await
     }
 
-    /// The delegations of all mounts. Nodes of earlier releases have none.
+    /// The delegations of all mounts. Nodes of earlier releases do not know the query, and grant no delegations.
     pub(crate) async fn delegations(&self) -> Result<Vec<crate::fs::DelegationEntry>, Failure> {
         match self.ask(ask::delegations()).await {
             Err(Failure::Refused(Refusal::Unsupported)) => Ok(Vec::new()),
@@ -244,7 +251,7 @@ impl Client {
         }
     }
 
-    /// An extended attribute, stored or virtual.
+    /// The value of an extended attribute, stored or computed. `None`: the inode lacks the attribute.
     pub(crate) async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
         match self.ask(ask::xattr(ino, name)).await {
             Err(Failure::Refused(Refusal::NoSuchXattr)) => Ok(None),

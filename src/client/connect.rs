@@ -19,12 +19,13 @@ use uuid::Uuid;
 pub const NODES_VARIABLE: &str = "KEELFS_NODES";
 pub const KEYS_VARIABLE: &str = "KEELFS_TLS";
 
-/// How long connecting may wait for the addresses of all nodes. Later, the client asks for them from time to time.
+/// How long connecting may wait for the list of all members. Without that list the client still works, and asks again
+/// from time to time.
 const MEMBERS_TIME: Duration = Duration::from_secs(2);
-/// A longer timeout is as good as none, and could overflow a time.
+/// Longer timeouts are cut to this one, because adding them to the current time could overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// How to connect. What is not set comes from the environment, as for the commands.
+/// How to connect. What is not set comes from the environment, as for the subcommands of `keelfs`.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectOptions {
     nodes: Option<String>,
@@ -92,29 +93,29 @@ impl ConnectOptions {
         let keys = load_keys(self.keys.as_deref())?;
         let nodes = look_up_until(names, deadline).await?;
 
-        // With the nil id, this client accepts nodes of any cluster.
-        let any = proxy::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
-        let chosen = match choose_cluster(&any, &nodes, keys.as_ref(), deadline).await? {
+        // The id of the cluster is not known yet. With the nil id, a client accepts nodes of any cluster.
+        let any_cluster = proxy::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
+        let one_cluster = match choose_cluster(&any_cluster, &nodes, keys.as_ref(), deadline).await? {
             Some(chosen) => {
                 if let Some(warning) = chosen.warning {
                     tracing::warn!("{warning}");
                 }
                 chosen.client
             }
-            // The nodes are slow. Wait for the first one that answers, and use its cluster.
+            // No node has answered yet, but one may be running. Wait for the first answer, and use that node's cluster.
             None => {
-                let cluster = any.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
+                let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
                 proxy::Client::with_keys(nodes, cluster, keys)?
             }
         };
 
-        // Learn the other members now, because the only node that was named may fail at any moment.
-        chosen.learn_members(deadline.min(Instant::now() + MEMBERS_TIME)).await;
-        Ok(Client::with_session(&chosen, &program(), timeout))
+        // The user may have named only one node, which can fail at any moment. So ask for the other members now.
+        one_cluster.learn_members(deadline.min(Instant::now() + MEMBERS_TIME)).await;
+        Ok(Client::with_session(&one_cluster, &program(), timeout))
     }
 }
 
-/// The name of this program, for `keelfs sessions`.
+/// The name of this program, cut to 40 characters, for `keelfs sessions`.
 fn program() -> String {
     let path = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect()
@@ -141,14 +142,14 @@ async fn look_up_until(nodes: NodeList, deadline: Instant) -> Result<Vec<SocketA
     }
 }
 
-/// The addresses of these nodes. This blocks. A name that is unknown now may be known later, so its error is
-/// `Unavailable`.
+/// The addresses of these nodes. This blocks. A host name that is unknown now may be known later, so a failure is
+/// `Unavailable` and not `InvalidInput`.
 pub fn look_up(nodes: &NodeList) -> Result<Vec<SocketAddr>> {
     nodes.resolve_blocking().map_err(|why| Error::new(ErrorKind::Unavailable, why.to_string()))
 }
 
-/// The named certificate directory, or else that of the environment. The path is made absolute, because the certificate
-/// may be loaded again later.
+/// The certificate directory that the caller has named, or else the one in `KEELFS_TLS`. The path is made absolute,
+/// because the certificate may be loaded again after the working directory has changed.
 pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
     let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };

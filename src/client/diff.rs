@@ -1,13 +1,13 @@
 //! What has changed since a snapshot.
 //!
-//! A node lists the names of all inodes that differ, once for the old tree and once for the new one. This file joins an
-//! old and a new name into a pair if they mean the same file. For example, the old name `/a` and the new name `/b` of
-//! one inode are a rename. A name that finds no partner was removed or created.
+//! A node finds the inodes that differ between an old and a new tree, and lists their names in both trees. This file
+//! joins an old and a new name into a pair if they mean the same file. For example, the old name `/a` and the new name
+//! `/b` of one inode are a rename. A name that finds no partner was removed or created.
 
 use super::calls::Client;
 use super::error::Result;
 use super::snapshot::{Snapshot, quoted};
-use super::view::of_view;
+use super::view::view_error;
 use crate::fs::{DifferingName, FileKind, Ino};
 use crate::proxy::ask;
 use bytes::Bytes;
@@ -16,7 +16,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// One path that differs between two trees.
+/// One path that differs between two trees. The *first* tree is the snapshot on which [`Snapshot::diff`] is called, and
+/// the *second* is the tree that it is compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Difference {
@@ -55,17 +56,20 @@ impl Snapshot {
             Some(other) => self.client.differing(old, other.client.root).await,
             None => self.client.at_one_moment(|client, _| async move { client.differing(old, Ino::ROOT).await }).await,
         };
-        names.map(paired).map_err(|error| error.during("compare the snapshot", &quoted(self.name())))
+        names.map(to_differences).map_err(|error| error.during("compare the snapshot", &quoted(self.name())))
     }
 }
 
 impl Client {
-    /// The names at and below two inodes, of the inodes that differ between their trees.
+    /// Compare what is at and below `old` with what is at and below `new`. Returns the names, in both trees, of all
+    /// inodes that differ.
     pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
+        // A page begins at an inode, after a number of its names that earlier pages have listed.
+        const FIRST_PAGE: (Ino, u32) = (Ino(0), 0);
         let mut names = Vec::new();
-        let mut next = Some((Ino(0), 0));
+        let mut next = Some(FIRST_PAGE);
         while let Some(from) = next {
-            let page = self.ask(ask::differences(old, new, from)).await.map_err(of_view)?;
+            let page = self.ask(ask::differences(old, new, from)).await.map_err(view_error)?;
             names.extend(page.names);
             next = page.next;
         }
@@ -80,23 +84,27 @@ struct Pair {
 }
 
 /// Turn the names of both trees into differences, sorted by path.
-fn paired(mut names: Vec<DifferingName>) -> Vec<Difference> {
-    // Each name joins at most one pair, so the order of the passes matters: the closest match comes first.
+fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
+    // Five passes each take pairs out of `names`. A name joins at most one pair, so the closest match comes first.
+
     // The inode has the same name in the same directory. Its path may differ, if a directory above it has moved.
-    let stayed = take_pairs(&mut names, |name| (name.ino, name.parent, last_name(&name.path)));
-    // The inode has the same path, but in another directory.
-    let returned = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
-    // The inode has another name.
+    let same_entry = take_pairs(&mut names, |name| (name.ino, name.parent, last_name(&name.path)));
+    // The inode has the same path, but the directory at that path is another inode.
+    let same_path = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
+    // The inode has another name. Only these pairs are renames.
     let moved = take_pairs(&mut names, |name| name.ino);
-    // Editors and restores put a new inode in place of the old one: in the same directory, or at least at the same
-    // path.
-    let saved = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind as u8));
-    let replaced = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
+    // Editors and restores put a new inode in place of the old one. If both are of one kind, they count as the same
+    // file: under the same name in the same directory, or else at the same path.
+    let replaced_in_entry = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind as u8));
+    let replaced_at_path = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
 
     let path = |name: &DifferingName| PathBuf::from(OsStr::from_bytes(&name.path));
     let difference = |name: &DifferingName, kind| Difference { path: path(name), kind, file: name.kind };
     let mut all = Vec::new();
-    for Pair { old, new } in [&stayed, &returned, &moved, &saved, &replaced].into_iter().flatten() {
+    for Pair { old, new } in
+        [&same_entry, &same_path, &moved, &replaced_in_entry, &replaced_at_path].into_iter().flatten()
+    {
+        // The fingerprint is a hash of the file, which is equal for a file and its restored copy.
         if old.fingerprint != new.fingerprint {
             all.push(difference(new, DifferenceKind::Modified));
         }
@@ -125,7 +133,7 @@ fn take_pairs<K: Ord>(names: &mut Vec<DifferingName>, key: impl Fn(&DifferingNam
         old_names.entry(key(&old)).or_default().push(old);
     }
 
-    // The names without a partner go back into `names`.
+    // Only new names are left in `names`. Afterwards it has the new and the old names that have found no partner.
     let mut pairs = Vec::new();
     for new in std::mem::take(names) {
         match old_names.get_mut(&key(&new)).and_then(Vec::pop) {

@@ -33,11 +33,11 @@ pub enum ErrorKind {
     AlreadyExists,
     /// The file does not have the expected version.
     VersionMismatch {
-        /// The version that the file has. This is 0 if version 0 was expected, and the file existed then, but was
-        /// removed since.
+        /// The version that the file has; 0 if it does not exist. So a write that expects version 0 can get 0 here: the
+        /// file existed during the write, and was removed before its version could be read.
         current: u64,
     },
-    /// The file changed while it was read. The bytes so far are the beginning of the older version.
+    /// The file changed while it was read. The bytes that were returned so far are the beginning of the older version.
     Changed,
     /// Somebody else holds the lock.
     LockBusy,
@@ -66,7 +66,7 @@ pub enum ErrorKind {
     InvalidInput,
     /// The nodes run a release without this feature.
     Unsupported,
-    /// No majority of the nodes answered in time, or a mount that writes behind has not returned the file.
+    /// No majority of the nodes answered in time, or a mount with write-behind has not given up its delegation.
     /// **Nothing was changed**, so it is safe to try again.
     Unavailable,
     /// The change was sent, and no answer came in time. **It may have been made, or may still be.**
@@ -103,12 +103,12 @@ impl Error {
         Error::from(failure.clone()).during(action, on)
     }
 
-    /// Whether an argument is invalid whatever the tree contains.
+    /// Whether this client has found an argument invalid by itself, without a refusal from the cluster.
     pub(crate) fn is_usage(&self) -> bool {
         self.kind == ErrorKind::InvalidInput && !self.is_of_call
     }
 
-    /// Say what has failed: `cannot ACTION ON: …`.
+    /// Say what has failed. With the action `write` on `/a`, the text becomes `cannot write /a: …`.
     pub(crate) fn during(self, action: &str, on: &dyn fmt::Display) -> Error {
         Error { what: format!("{action} {on}"), ..self }
     }

@@ -23,7 +23,7 @@ pub(crate) struct Expiring {
     pub seconds_left: u64,
     /// The deadline, in seconds since 1970.
     pub unix_seconds: u64,
-    /// The file has its expiry from a folder for temporary files.
+    /// The file is a *temporary file*: it has its expiry from being inside a folder for temporary files.
     pub is_inside: bool,
     /// It is a directory with entries, which outlasts its deadline until it is empty.
     pub waits_until_empty: bool,
@@ -48,7 +48,8 @@ impl Client {
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
-    /// Whether a file has an expiry that a write of the whole file would remove. `false` also if that is unknown.
+    /// Whether a file has an expiry that does not come from a folder for temporary files. Replacing the file's content
+    /// would remove such an expiry. `false` also if the cluster cannot be asked.
     pub(crate) async fn has_own_expiry(&self, path: &TreePath) -> bool {
         let expiring = self.on_file(path, |file| self.expiring(path.clone(), file)).await;
         matches!(expiring, Ok(Some(file)) if !file.is_inside)
@@ -68,20 +69,23 @@ impl Client {
         Ok(all)
     }
 
+    /// Visit `top`, and then the entries of one directory after the other. What is deleted meanwhile is left out.
     async fn walk_expiring(&self, top: &TreePath) -> Result<Vec<Expiring>, Failure> {
         let mut all = Vec::new();
-        let mut directories = Vec::new();
-        let mut names = vec![(top.clone(), self.resolve(top).await?)];
+        let mut unlisted_directories = Vec::new();
+        let mut batch = vec![(top.clone(), self.resolve(top).await?)];
         loop {
-            // `names` is the top at first, and then the entries of one directory after the other.
-            directories.extend(names.iter().filter(|(_, file)| file.kind == FileKind::Directory).cloned());
-            let reads = stream::iter(names).map(async |(path, file)| unless_deleted(self.expiring(path, file).await));
-            let found: Vec<_> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
-            all.extend(found.into_iter().flatten());
+            unlisted_directories.extend(batch.iter().filter(|(_, file)| file.kind == FileKind::Directory).cloned());
 
-            let Some((path, directory)) = directories.pop() else { return Ok(all) };
+            // Read the expiries of the batch, and keep the files that have one.
+            let reads = stream::iter(batch).map(async |(path, file)| unless_deleted(self.expiring(path, file).await));
+            let expiries: Vec<Option<Expiring>> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+            all.extend(expiries.into_iter().flatten());
+
+            // The entries of another directory are the next batch.
+            let Some((path, directory)) = unlisted_directories.pop() else { return Ok(all) };
             let entries = unless_deleted(self.entries(directory.ino, usize::MAX).await)?;
-            names = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)).collect();
+            batch = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)).collect();
         }
     }
 
@@ -89,7 +93,8 @@ impl Client {
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
         let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
 
-        // Whether the expiry comes from a folder shows only in the form of the attribute that backups read.
+        // The attribute `user.keelfs.expires` is read in two forms. The query `details`, which backups use, adds the
+        // word `inside` for a temporary file. The ordinary form is only the deadline.
         let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
         let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
         let is_inside = syntax::strip_inside(expires).is_some();
@@ -110,6 +115,7 @@ impl Client {
         }))
     }
 
+    /// The seconds until an inode expires. `None`: it does not expire.
     pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
         self.number(ino, "user.keelfs.ttl").await
     }

@@ -8,7 +8,7 @@
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use super::view::of_view;
+use super::view::view_error;
 use crate::fs::{Attributes, FileKind, Refusal};
 use crate::proxy::{Failure, ask};
 use crate::text::printable;
@@ -28,15 +28,17 @@ enum Destination {
     Outside {
         target: Vec<u8>,
         /// The names of the path after that link, the last one first.
-        left: Vec<Vec<u8>>,
+        remaining: Vec<Vec<u8>>,
     },
 }
 
 impl Client {
-    /// As [`Client::real_path`]. But a link at the end that leads to no file of the tree stands for itself.
+    /// Follow all links in a path, if that leads to a file of the tree. Otherwise follow only the links in its
+    /// directories, so that the result names a dangling or outward link at the end itself.
     pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            // A link cannot be followed, as when it leads out of the tree or in a circle.
             Err(_) => {}
             Ok(real) => {
                 if self.find(&real).await?.is_some() {
@@ -55,12 +57,12 @@ impl Client {
         }
     }
 
-    /// The path without links that this one leads to. It need not exist.
+    /// Follow all links in a path. The result has no links, and need not exist.
     pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
         // Most paths have no links, which one query shows.
         match self.resolve(path).await {
             Ok(found) if found.kind == FileKind::Symlink => {}
-            // One of the directories may be a link.
+            // A node treats a link like any other file, so this refusal may mean that a directory is a link.
             Err(Failure::Refused(Refusal::NotDirectory)) => {}
             Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
             Err(failure) => return Err(failure.into()),
@@ -68,7 +70,7 @@ impl Client {
         self.follow_from(TreePath::root(), path.as_bytes()).await
     }
 
-    /// As [`Client::real_path`], for a path that begins in this directory, and may contain `..`.
+    /// As [`Client::real_path`], for a path that is relative to `directory`, and may contain `..`.
     pub(crate) async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
         match self.follow(directory, path).await? {
             Destination::Inside(real) => Ok(real),
@@ -81,18 +83,19 @@ impl Client {
     /// If this path leads through a link with an absolute target: the local path to which it then leads.
     pub(crate) async fn way_out(&self, path: &TreePath) -> Option<PathBuf> {
         let destination = self.follow(TreePath::root(), path.as_bytes()).await.ok()?;
-        let Destination::Outside { target, left } = destination else { return None };
+        let Destination::Outside { target, remaining } = destination else { return None };
         let mut local = PathBuf::from(OsString::from_vec(target));
-        local.extend(left.into_iter().rev().map(OsString::from_vec));
+        local.extend(remaining.into_iter().rev().map(OsString::from_vec));
         Some(local)
     }
 
     /// Walk along a path name by name, and replace each link with its target.
     async fn follow(&self, directory: TreePath, path: &[u8]) -> Result<Destination> {
+        // `real` is the part that has been walked, without links. `remaining` is a stack with the next name on top.
         let mut real = directory;
-        let mut left = names_in_reverse(path);
+        let mut remaining = names_in_reverse(path);
         let mut links = 0;
-        while let Some(name) = left.pop() {
+        while let Some(name) = remaining.pop() {
             let next = match &name[..] {
                 b"" | b"." => continue,
                 b".." => real.split().map(|(parent, _)| parent).ok_or_else(|| refused("out of the tree"))?,
@@ -101,16 +104,16 @@ impl Client {
             match self.on_file(&next, |found| self.target_if_link(found)).await {
                 Ok(None) => real = next,
                 Ok(Some(target)) if target.starts_with(b"/") => {
-                    return Ok(Destination::Outside { target: target.into(), left });
+                    return Ok(Destination::Outside { target: target.into(), remaining });
                 }
                 Ok(Some(_)) if links == LINKS_MAX => return Err(refused("in a circle")),
                 Ok(Some(target)) => {
                     links += 1;
-                    left.extend(names_in_reverse(&target));
+                    remaining.extend(names_in_reverse(&target));
                 }
                 // The path need not exist, but `..` cannot lead out of a missing directory.
-                Err(Failure::Refused(Refusal::NoSuchName)) if left.iter().all(|name| name != b"..") => real = next,
-                Err(failure) => return Err(of_view(failure)),
+                Err(Failure::Refused(Refusal::NoSuchName)) if remaining.iter().all(|name| name != b"..") => real = next,
+                Err(failure) => return Err(view_error(failure)),
             }
         }
         Ok(Destination::Inside(real))
@@ -129,6 +132,7 @@ fn names_in_reverse(path: &[u8]) -> Vec<Vec<u8>> {
     path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect()
 }
 
+/// The error for a link that cannot be followed. `why` says where the link leads.
 fn refused(why: &str) -> Error {
     Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"))
 }

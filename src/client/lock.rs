@@ -2,7 +2,7 @@
 //!
 //! A lock belongs to a session, and ends when that session expires. The danger is a holder that has lost its
 //! connection, and goes on working while the cluster gives the lock to the next holder. So the holder must notice the
-//! loss first.
+//! loss, and stop, before the cluster ends its session.
 //!
 //! Each lock has a session of its own. So each lock can have its own lifetime (`ttl`), and one entry ends both the lock
 //! and the files that it has [published](Lock::publish).
@@ -15,6 +15,9 @@
 //! | 1/6 | the holder sends the next request |
 //! | 4/6 | the lock counts as lost: the holder begins to stop |
 //! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
+//!
+//! A lock is on an inode, but clients find it by a path. If the file is removed or replaced, the next client locks
+//! another inode, and both would run at once. Such a lock is *displaced*, and counts as lost too.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -39,21 +42,23 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Each lock has its own session, so all locks can use the same owner.
+/// The cluster tells holders apart by session and owner. Each lock has its own session, so one owner serves all.
 const OWNER: LockOwner = LockOwner::Flock(0);
 const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
-/// The time limits of the tries of a renewal. The first ones are short, so that a silent node is left soon.
+/// The time limits of successive tries to renew a session. The first ones are short, so that the client soon moves on
+/// from a node that does not answer.
 const TRY_TIMES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 /// The pause after a failed try of a renewal.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a waiter checks that it still reaches the cluster.
 const REACHED_EVERY: Duration = Duration::from_secs(5);
-/// How often [`Lock::lost`] reads the clock. One long timer would not do, because timers do not count sleep.
+/// How often [`Lock::lost`] reads the clock. One long timer would not do, because timers stand still while the machine
+/// is suspended.
 const CLOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a waiter that has lost its place in the queue asks again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How often a holder checks that its path still leads to the locked file. If not, the lock is *displaced*.
+/// How often a holder checks whether its lock is displaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most time that the holder of a displaced lock has to stop.
 const DISPLACED_TIME_MAX: Duration = Duration::from_secs(5);
@@ -66,7 +71,7 @@ pub struct LockOptions {
     is_shared: bool,
     wait: Option<Duration>,
     ttl: Option<Duration>,
-    /// See [`Client::lock_root`].
+    /// Lock the root directory instead of a file. See [`Client::lock_root`].
     is_of_root: bool,
 }
 
@@ -99,7 +104,8 @@ pub struct Lock {
     ino: Ino,
     token: u64,
     _renewer: Renewer,
-    /// Keeps the file if it loses its name, so that its waiters go on waiting.
+    /// Keeps the inode if it loses its name. Otherwise its locks would be deleted with it, and waiters would lock a new
+    /// file while this holder still runs.
     _in_use: InUse,
     /// Runs [`LockSession::keep_checking`].
     _checking: AbortOnDropHandle<()>,
@@ -110,7 +116,8 @@ struct LockSession {
     client: Client,
     sender: Sender,
     ttl: Duration,
-    /// When the holder must have stopped, unless the session is renewed. Zero: the session has ended.
+    /// When the holder must have stopped, unless the session is renewed. It is zero, and so in the past, before the
+    /// first renewal and after the session has ended.
     deadline: Mutex<Duration>,
     /// Set once the path no longer leads to the locked file: when the holder must have stopped because of that.
     displaced: Mutex<Option<Duration>>,
@@ -118,8 +125,10 @@ struct LockSession {
     published: Mutex<BTreeMap<PathBuf, Bytes>>,
 }
 
-/// Renews a session, and ends the session when it is dropped. Dropping the [`LockSession`] cannot do that, because it
-/// lives on until the aborted tasks are gone, which may be after [`Client::close`].
+/// Owns the task that renews a session. Dropping it aborts that task, and ends the session.
+///
+/// A destructor of [`LockSession`] could not end the session in time: the aborted tasks share the `LockSession`, and
+/// may let go of it only after [`Client::close`] has returned.
 struct Renewer {
     client: Client,
     _renewing: AbortOnDropHandle<()>,
@@ -159,8 +168,8 @@ impl Client {
         .await
     }
 
-    /// Lock the root directory, and wait for so long if it is locked. That needs no file, and so no space. It excludes
-    /// no program, because the kernel does not pass on the locks of directories.
+    /// Lock the root directory, and wait at most `wait` for it. This creates no file, so it works on full disks. It
+    /// blocks no program on a mount, because the kernel does not pass the locks of directories on to the mount.
     pub(crate) async fn lock_root(&self, wait: Duration) -> Result<Lock> {
         self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new().wait(wait) }).await
     }
@@ -172,11 +181,13 @@ impl Client {
             return Err(Error::new(ErrorKind::InvalidInput, "the ttl of a lock must be from 2 seconds to an hour"));
         }
 
+        // `None`: wait without a limit. A wait that is too long for an `Instant` is unlimited too.
         let until = options.wait.and_then(|wait| Instant::now().checked_add(wait));
         let mut has_queued = false;
         loop {
             match self.try_lock(path, options, ttl, until, &mut has_queued).await {
                 Ok(Some(lock)) => return Ok(lock),
+                // The file was created, removed or replaced during the attempt.
                 Ok(None) => {}
                 // A caller that has begun to wait goes on waiting through any outage of the cluster.
                 Err(error) if has_queued && may_wait(until) && is_transient(&error) => sleep(RETRY_PAUSE).await,
@@ -204,33 +215,35 @@ impl Client {
         let holder = Arc::new(LockSession::open(self.sibling(), ttl).await?);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
         let _renewer = Renewer { client: holder.client.clone(), _renewing };
-        holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
+        holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(lock_error)?;
 
+        // Find the inode, and keep it open.
         let found = if options.is_of_root { Some(Ino::ROOT) } else { holder.client.find_or_create(path).await? };
         let Some(ino) = found else { return Ok(None) };
         let Some(_in_use) = holder.client.proxy.keep_open(ino) else { return Ok(None) };
 
+        // Request the lock. Its *generation* is the fencing token of the latest exclusive lock on the inode.
         let mode = if options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = may_wait(until);
         let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
         let generation = match holder.renew(request, self.deadline()).await {
             Err(Failure::Refused(Refusal::NoSuchInode)) => return Ok(None),
-            Err(failure) => return Err(of_session(failure)),
+            Err(failure) => return Err(lock_error(failure)),
             Ok(Reply::Locked { generation }) => generation,
+            // The only other reply is that the cluster has queued the request.
             Ok(_) => {
                 *has_queued = true;
-                holder.await_grant_until(ino, until).await.map_err(of_session)?
+                holder.await_grant_until(ino, until).await.map_err(lock_error)?
             }
         };
 
-        // The former holder may have removed the file. Then this lock excludes nobody: the next client locks a new
-        // file.
+        // The former holder may have removed the file. Then this lock is displaced from the start.
         let Some(file) = self.find(path).await?.filter(|file| file.ino == ino) else { return Ok(None) };
         // Renew the session once more, so that the holder begins with its whole time.
-        holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(of_session)?;
+        holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(lock_error)?;
 
-        // The token of a shared lock must be at least that of the last exclusive lock on its path. A new file has had
-        // no exclusive lock, but its version is above the tokens of the file before it.
+        // The token of a shared lock must be at least that of the last exclusive lock on its path. If the file is new,
+        // its generation is 0. Its version serves instead, which is above the tokens of earlier files at the path.
         let token = if options.is_shared { generation.max(file.version.0) } else { generation };
         let _checking = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_checking(path.clone(), ino)));
         Ok(Some(Lock { holder, ino, token, _renewer, _in_use, _checking }))
@@ -253,7 +266,7 @@ impl Client {
         };
         match made.await {
             Err(Failure::Refused(Refusal::NameTaken | Refusal::NoSuchInode)) => Ok(None),
-            made => made.map(Some).map_err(of_session),
+            made => made.map(Some).map_err(lock_error),
         }
     }
 }
@@ -278,6 +291,8 @@ impl LockSession {
         let sent = since_boot();
         let reply = Box::pin(self.client.proxy.submit_within(session, credentials, command, Bytes::new(), until)).await;
 
+        // A deliberate bug, which the simulation must find: a holder with a short lifetime counts on the default one,
+        // and so keeps working after the cluster has ended its session.
         let ttl =
             if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
         let mut deadline = self.deadline.lock();
@@ -293,8 +308,8 @@ impl LockSession {
     async fn keep_renewing(self: Arc<Self>) {
         loop {
             sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
-            for time in TRY_TIMES.into_iter().cycle() {
-                match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time).await {
+            for time_limit in TRY_TIMES.into_iter().cycle() {
+                match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time_limit).await {
                     Ok(_) => break,
                     Err(Failure::Refused(Refusal::SessionEnded)) => return,
                     Err(_) => sleep(RENEWAL_PAUSE).await,
@@ -303,14 +318,14 @@ impl LockSession {
         }
     }
 
-    /// Check the path until it no longer leads to the locked file. The lock is then lost, because the next holder would
-    /// lock another file.
+    /// Check the path regularly until the lock is displaced, and then set the time by which the holder must stop.
     async fn keep_checking(self: Arc<Self>, path: TreePath, ino: Ino) {
         loop {
             sleep(CHECK_EVERY).await;
             match self.client.resolve(&path).await {
                 Ok(file) if file.ino == ino => self.publish_again().await,
                 Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => break,
+                // The cluster has not answered, which says nothing about the path.
                 Err(_) => {}
             }
         }
@@ -351,7 +366,8 @@ impl LockSession {
                     LockStatus::Waiting => {}
                 }
             }
-            // The wait has a limit, so that the next query notices if the cluster cannot be reached.
+            // Sleep until the request may have been granted. Wake up earlier now and then, so that the next query
+            // notices if the cluster cannot be reached.
             let _ = tokio::time::timeout(REACHED_EVERY, waiter.turn()).await;
         }
     }
@@ -412,14 +428,15 @@ impl Lock {
         self.holder.client.proxy.close().await;
     }
 
+    /// Whether the holder has only the last sixth of the lifetime left, in which it must stop.
     pub(crate) fn is_lost(&self) -> bool {
         self.time_left() <= self.holder.ttl / 6
     }
 
     /// When the holder must have stopped, as a time since the boot.
     pub(crate) fn deadline(&self) -> Duration {
-        let deadline = *self.holder.deadline.lock();
-        self.holder.displaced.lock().map_or(deadline, |earlier| earlier.min(deadline))
+        let of_session = *self.holder.deadline.lock();
+        self.holder.displaced.lock().map_or(of_session, |of_displacement| of_displacement.min(of_session))
     }
 
     /// Whether the path no longer leads to the locked file.
@@ -427,8 +444,11 @@ impl Lock {
         self.holder.displaced.lock().is_some()
     }
 
-    /// Set a barrier, so that changes which this holder has sent and given up cannot take effect under the next holder.
-    /// If that fails, the lock is not released but expires, which sets a barrier too.
+    /// A program that ran under this lock may have timed out on a change that is still on its way. That change must not
+    /// take effect under the next holder. So set a *barrier*: the leader refuses all commands that were sent before it.
+    ///
+    /// If the barrier may not have been set, abandon the session instead of releasing the lock. The session then
+    /// expires, which sets a barrier too.
     pub(crate) async fn refuse_late_changes(&self) {
         let reply = self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await;
         if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) = reply {
@@ -443,9 +463,9 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// The error of an attempt to lock. The attempt's session is closed afterwards, so even a command with an unknown
-/// outcome leaves no lock, and the caller can safely try again.
-fn of_session(failure: Failure) -> Error {
+/// The error of an attempt to lock. An unknown outcome or an ended session is reported as "nothing was changed": the
+/// attempt's session is closed afterwards, so it leaves no lock, and the caller can safely try again.
+fn lock_error(failure: Failure) -> Error {
     match failure {
         Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
         failure => failure.into(),

@@ -30,7 +30,8 @@ impl Metadata {
         self.0.size
     }
 
-    /// The version of the contents, as in `user.keelfs.version`. It rises with every change, and is never 0.
+    /// The version of the contents, as in `user.keelfs.version`. It rises with every change of the contents, and is
+    /// never 0.
     pub fn version(&self) -> u64 {
         self.0.version.0
     }

@@ -37,8 +37,8 @@ impl Client {
 
     async fn list(&self, path: &TreePath) -> Result<Vec<DirEntry>> {
         let entries = self.on_file(path, |directory| self.entries(directory.ino, usize::MAX)).await?;
-        // A name that is replaced during the listing comes twice. The map keeps the later entry, which is the current
-        // one.
+        // A name that is replaced during the listing can come twice, once for each inode. The map keeps the later
+        // entry, which is the current one.
         let by_name = entries.into_iter().map(|entry| (entry.name, Metadata(entry.attributes)));
         let by_name: std::collections::BTreeMap<_, _> = by_name.collect();
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
@@ -66,6 +66,8 @@ impl Client {
                 }
             }
         }
+
+        // The loop accepts any file that exists, but the last one must be a directory.
         if self.resolve(path).await?.kind == FileKind::Directory {
             Ok(())
         } else {
@@ -86,7 +88,9 @@ impl Client {
     async fn rename_path(&self, from_path: &Path, to_path: &Path) -> Result {
         let from = TreePath::with(from_path, "move", |from| async move { self.locate(&from).await }).await?;
         let to = TreePath::with(to_path, "create", |to| async move { self.locate(&to).await }).await?;
+        // `moved` and `replaced` could demand certain inodes at the two names. Here any will do.
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
+        // `TreePath::with` only adds the path to an error here.
         TreePath::with(from_path, "move", |_| async { Ok(self.run(rename).await?) }).await
     }
 
@@ -103,6 +107,7 @@ impl Client {
         TreePath::with(path.as_ref(), "create", |path| async move { self.put_link(&path, target).await }).await
     }
 
+    /// Create the link directly if its name is free, and otherwise through a rename.
     async fn put_link(&self, path: &TreePath, target: Bytes) -> Result {
         let to = self.locate(path).await?;
         let parent = to.parent;
@@ -120,7 +125,7 @@ impl Client {
         let renamed =
             self.run(Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None }).await;
         if renamed.is_err() {
-            // If the removal fails too, the first failure matters more.
+            // Clean up. If that fails too, report only the failure of the rename.
             let _ = self.run(Command::Unlink { parent, name: hidden, expected: None }).await;
         }
         Ok(renamed?)

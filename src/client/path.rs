@@ -14,14 +14,16 @@ use std::path::Path;
 #[derive(Clone, Debug, Eq)]
 pub struct TreePath(Vec<u8>, Spelling);
 
-/// How a user has written a path. As in a shell, `dir/` or `dir/.` may mean something else to a subcommand than `dir`.
+/// What normalizing a path would lose of how the user has typed it. Subcommands need that, because they treat `dir/`
+/// and `dir/.` differently from `dir`, as cp(1) and mv(1) do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spelling {
     /// The path ends with a slash, `.` or `..`.
     pub is_directory: bool,
     /// Its last name is `.` or `..`.
     pub ends_with_dot: bool,
-    /// Its last name is not the file's own name, but only leads to the file, as a mount point does.
+    /// Its last name is not the file's own name, but only leads to the file, as a mount point does. `keelfs rm` and
+    /// `keelfs mv` refuse such a path.
     pub is_alias: bool,
 }
 
@@ -52,7 +54,8 @@ impl TreePath {
         Ok(TreePath([b"/", parts.join(&b'/').as_slice()].concat(), Spelling::of(path)))
     }
 
-    /// This path, with the spelling of what a user has typed for it, which may have been a local path.
+    /// This path, with the spelling of `typed`. That is what the user has typed for this path, such as the local path
+    /// `/srv/shared/app/` for `/app`.
     pub fn spelled_as(self, typed: &[u8], is_alias: bool) -> TreePath {
         let TreePath(bytes, _) = self;
         TreePath(bytes, Spelling { is_alias, ..Spelling::of(typed) })
@@ -64,7 +67,7 @@ impl TreePath {
     }
 
     /// Parse the path that a user has given, and run an operation on it. Any error then begins with
-    /// `cannot ACTION PATH`.
+    /// `cannot ACTION PATH`, as in `cannot write /a`.
     pub async fn with<T, F>(path: &Path, action: &str, operation: impl FnOnce(TreePath) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -85,7 +88,7 @@ impl TreePath {
         self.as_bytes() == b"/"
     }
 
-    /// The path of an entry in or below this directory. With the empty path, that of the directory itself.
+    /// This path with a name, or a relative path, appended. An empty `name` appends nothing.
     pub fn join(&self, name: &[u8]) -> TreePath {
         let slash: &[u8] = if self.is_root() || name.is_empty() { b"" } else { b"/" };
         TreePath([self.as_bytes(), slash, name].concat(), Spelling::default())

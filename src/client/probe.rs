@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
-/// Once a node has answered, the others get twice its time, and this much more. Each subcommand loses this time while a
-/// machine is off.
+/// The probe does not wait long for a node whose machine is off, because every subcommand would lose that time. If the
+/// first answer has taken the time `t`, the probe ends at `2 * t` plus this margin.
 const OTHERS_TIME: Duration = Duration::from_millis(100);
 /// How long each node may take to show whether it accepts this client.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,8 +34,8 @@ pub struct Chosen {
     pub warning: Option<String>,
 }
 
-/// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: a node may be
-/// running, but is slow to answer.
+/// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: no node has
+/// answered, but one may be running and slow.
 ///
 /// Fails before the deadline if waiting does not help: if a node refuses this client, if none is running, or if they
 /// belong to unrelated clusters.
@@ -49,6 +49,7 @@ pub async fn choose_cluster(
     loop {
         let probe = ClusterProbe::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
         if let Some((cluster, warning)) = probe.choose()? {
+            // Nodes that have not answered stay usable, because they may belong to the chosen cluster.
             let usable = nodes.iter().copied().filter(|node| !probe.is_in_other_cluster(node, cluster)).collect();
             let client = Client::with_keys(usable, cluster, keys.cloned())?;
             return Ok(Some(Chosen { cluster, client, warning }));
@@ -60,7 +61,8 @@ pub async fn choose_cluster(
             return Err(Error::denied(why, why.date_error()));
         }
 
-        // No node listens, but one may be restarting. Another attempt needs time for the pause, and for a response.
+        // No node listens, but one may be restarting. Try again if there is time for the pause, and as much again for
+        // a response.
         if Instant::now() + 2 * RETRY_INTERVAL >= give_up {
             return Err(no_response(nodes));
         }
@@ -89,6 +91,7 @@ impl ClusterProbe {
     /// Ask all nodes at the same time. After the first answer, the others get only [a short time](OTHERS_TIME).
     pub async fn of(client: &Client, nodes: &[SocketAddr], deadline: Instant) -> ClusterProbe {
         let begun = Instant::now();
+        // Also fetch the certificates that each node knows as revoked, so that the client refuses them from now on.
         let ask = |node| async move {
             let (status, ()) = tokio::join!(client.status_of(node, deadline), client.learn_revocations(node, deadline));
             (node, status)
@@ -104,14 +107,18 @@ impl ClusterProbe {
                     wait_until = wait_until.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
                 }
                 Err(why) if why.is_failed_handshake() => probe.refusal = Some(why),
-                Err(why) => probe.has_silent |= !why.nothing_listens(),
+                // The machine has answered that no node runs there, so waiting would not help.
+                Err(why) if why.nothing_listens() => {}
+                Err(_) => probe.has_silent = true,
             }
         }
+        // What is left in `answers` are the nodes that have not answered in time.
         probe.has_silent |= !answers.is_empty();
         probe
     }
 
-    /// The cluster to use, and a warning if there are former ones. `None`: no node has answered.
+    /// The cluster to use, and a warning if nodes of clusters that it has replaced have answered too. `None`: no node
+    /// has answered.
     pub fn choose(&self) -> Result<Option<(Uuid, Option<String>)>> {
         let is_replaced = |cluster: &Uuid| self.clusters.keys().any(|other| lineage::supersedes(*other, *cluster));
         let (former, current): (Vec<Uuid>, Vec<Uuid>) = self.clusters.keys().copied().partition(is_replaced);

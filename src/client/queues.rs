@@ -1,7 +1,7 @@
 //! Queues the conditional writes of one client to one file, so that those which must fail cost no log entry.
 //!
 //! For example, 100 tasks have read version 41 of a counter, and each calls `compare_and_swap`. At most one can
-//! succeed. The other 99 wait for it here, and then learn from a query that the version has changed.
+//! succeed. The other 99 wait here for the first write, and then find with a query that the version has changed.
 //!
 //! The queue is only an optimization: the cluster still compares the version of each write that is sent. No command is
 //! sent for a write that fails here, so exactly-once execution is not affected.
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
-/// After this time, a write stops waiting for its turn, because the write before it seems to wait for the cluster.
+/// After this time, a write stops waiting for its turn, and is sent anyway. The write before it is probably stuck
+/// because the cluster does not answer.
 const WAIT_TIME: Duration = Duration::from_millis(250);
 
 /// A file, by its directory and its name.
@@ -39,7 +40,7 @@ pub struct Turn<'a> {
     file: FileKey,
     /// `None`: the write has stopped waiting, and runs out of turn.
     guard: Option<OwnedMutexGuard<()>>,
-    /// Another write came first, and has ended. So the file may have a new version.
+    /// This write has waited for an earlier one, which has ended. So the file may have a new version.
     pub has_followed: bool,
 }
 
@@ -54,7 +55,8 @@ impl WriteQueues {
             (queue.lock.clone(), queue.writes > 1)
         };
 
-        // The turn exists before the wait, so that the count is corrected also if this future is dropped.
+        // Dropping the `Turn` takes this write out of `Queue::writes`. Create it before the wait, so that this also
+        // happens if the future is dropped while it waits.
         let mut turn = Turn { queues: self, file, guard: None, has_followed: false };
         turn.guard = tokio::time::timeout(WAIT_TIME, lock.lock_owned()).await.ok();
         turn.has_followed = is_contended && turn.guard.is_some();

@@ -16,9 +16,10 @@ use std::path::Path;
 use std::time::Instant;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// A file up to this size is read in one step, which is repeated until it gets a single version.
+/// The size of a reader's first chunk. The proxy repeats the read of a chunk until all its bytes are of one version, so
+/// a file up to this size needs no further check.
 const FIRST_BYTES: u32 = 4 << 20;
-/// How often a larger file that changes meanwhile is read again from its start.
+/// The most attempts to read or copy a file that changes meanwhile.
 pub const ATTEMPTS: usize = 10;
 
 /// One version of a file, in memory.
@@ -45,7 +46,7 @@ pub struct Reader {
     first: Bytes,
     /// The offset of the next chunk.
     offset: u64,
-    /// Keeps a large file if it is removed.
+    /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, or the inode is not kept.
     _in_use: Option<InUse>,
 }
 
@@ -105,7 +106,8 @@ impl Client {
             check_is_file(&file)?;
             let mut in_use = None;
             if file.size > FIRST_BYTES.into() {
-                // The file needs further reads, so keep it open. Only a session can have open files.
+                // The file needs further reads, and must survive a removal until then. So count it as open. Only a
+                // session can have open files, so first make sure that there is one.
                 self.proxy.session(self.deadline()).await?;
                 in_use = self.proxy.keep_open(file.ino);
             }
@@ -124,8 +126,10 @@ impl Client {
         Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })
     }
 
+    /// Read bytes of one version. The `Head` has that version, and the size of the file in it.
     async fn read_range(&self, ino: Ino, offset: u64, length: u32) -> Result<(Head, Bytes)> {
         match Box::pin(self.proxy.read_as(ino, offset, length, Freshness::Linearizable, self.deadline())).await {
+            // The file has changed during each of the proxy's attempts.
             Err(Failure::Refused(Refusal::VersionMismatch { .. })) => Err(changed()),
             read => Ok(read?),
         }
@@ -148,10 +152,11 @@ impl Reader {
         if self.offset >= self.head.size {
             return Ok(None);
         }
-        let mut chunk = std::mem::take(&mut self.first);
-        if chunk.is_empty() {
-            chunk = self.read_next().await.map_err(|error| error.during("read", &self.path))?;
-        }
+        let chunk = if self.first.is_empty() {
+            self.read_next().await.map_err(|error| error.during("read", &self.path))?
+        } else {
+            std::mem::take(&mut self.first)
+        };
         self.offset += chunk.len() as u64;
         Ok(Some(chunk))
     }
@@ -160,7 +165,8 @@ impl Reader {
         match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
             Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
             Ok(_) => Err(changed()),
-            // A live file that is gone counts as changed. In a snapshot, it means that the snapshot was deleted.
+            // A file of the live tree that is gone may have been replaced, so reading its path again can succeed. A
+            // file of a snapshot is gone only with its snapshot, so that error stays `NotFound`.
             Err(error) if error.kind() == ErrorKind::NotFound && self.ino.snapshot().is_none() => Err(changed()),
             Err(error) => Err(error),
         }
@@ -189,6 +195,7 @@ pub fn changed() -> Error {
     Error::new(ErrorKind::Changed, "it changed while it was read; read it again")
 }
 
+/// Fail unless this is a regular file, with an error that says what it is instead.
 pub fn check_is_file(file: &Attributes) -> Result {
     match file.kind {
         FileKind::File => Ok(()),

@@ -22,7 +22,7 @@ struct Removal {
     name: Name,
     ino: Ino,
     kind: FileKind,
-    /// The number of the [`Listing`] that contained the name. `None` for the name with which the removal began.
+    /// The key of the [`Listing`] that contained the name. `None` for the name with which the removal began.
     listing: Option<u64>,
 }
 
@@ -66,20 +66,22 @@ impl Client {
         let remove = |path| async move {
             let Location { parent, name } = self.locate(&path).await?;
             let attributes = self.ask(ask::lookup(parent, name.clone())).await?;
+            // The cookie is a position in a listing, which the removal does not use.
             Ok(remove_entry(self, parent, &DirectoryEntry { name, cookie: 0, attributes }).await?)
         };
         TreePath::with(path.as_ref(), "remove", remove).await
     }
 }
 
-/// Remove an entry, whatever it is. What others create in it meanwhile is removed as well.
+/// Remove an entry of a directory, with all that is below it. What others create there meanwhile is removed as well.
 ///
-/// This is a loop and not a recursion, in which each reply would pass through one future for each level of the tree.
+/// This is a loop over a stack of waiting names. With recursion, the futures would be nested as deeply as the tree, and
+/// each reply would be polled through all of them.
 pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
     let mut waiting = vec![Removal::new(parent, entry.clone(), None)];
     let mut running = FuturesUnordered::new();
     let mut listings = HashMap::<u64, Listing>::new();
-    let mut last_number = 0;
+    let mut last_key = 0;
     loop {
         while running.len() < AT_ONCE {
             let Some(removal) = waiting.pop() else { break };
@@ -88,30 +90,33 @@ pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) 
         let Some(result) = running.next().await else { return Ok(()) };
         let (removal, entries) = result?;
 
-        // A directory that has entries waits until they are removed.
+        // The name is a directory that is not empty. Its entries go on the stack, the first one on top, and the
+        // directory waits in a new listing until they are removed.
         if !entries.is_empty() {
-            last_number += 1;
+            last_key += 1;
             let entries_left = entries.len();
-            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_number))));
-            listings.insert(last_number, Listing { directory: removal, entries_left });
+            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_key))));
+            listings.insert(last_key, Listing { directory: removal, entries_left });
             continue;
         }
 
         // The name is gone. If it was the last one of its listing, its directory is tried again.
-        let Some(number) = removal.listing else { continue };
-        let Some(mut listing) = listings.remove(&number) else { continue };
+        let Some(key) = removal.listing else { continue };
+        let Some(mut listing) = listings.remove(&key) else { continue };
         listing.entries_left -= 1;
         if listing.entries_left == 0 {
             waiting.push(listing.directory);
         } else {
-            listings.insert(number, listing);
+            listings.insert(key, listing);
         }
     }
 }
 
-/// Remove a name, and return no entries. If it is a directory that is not empty, return a page of its entries instead.
+/// Try to remove a name. An empty result means that the name is gone. If the name is a directory that is not empty,
+/// nothing is removed, and the result is the first page of its entries.
 async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry>, Failure> {
     let parent = removal.parent;
+    // If the name refers to another inode by now, the cluster refuses the command as `Raced`.
     let expected = Some(removal.ino);
     if removal.kind != FileKind::Directory {
         let command = Command::Unlink { parent, name: removal.name.clone(), expected };
@@ -120,6 +125,7 @@ async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<Direct
     loop {
         match client.next_page(&mut Pages::of(removal.ino)).await {
             Ok(Some(entries)) => return Ok(entries),
+            // The directory is empty, or already deleted.
             Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),
         }

@@ -16,9 +16,9 @@ pub struct Schedule {
     pub name: String,
     /// The time between two snapshots.
     pub every: Duration,
-    /// How many snapshots stay.
+    /// How many of its newest snapshots are kept. The cluster deletes older ones.
     pub keep: u32,
-    /// Why its last run has failed, or why its snapshots were given up since.
+    /// Why the schedule could not take its latest snapshot, or why the cluster has since deleted snapshots of it early.
     pub failure: Option<String>,
 }
 
@@ -27,13 +27,19 @@ impl Client {
     /// with a certificate that is not scoped.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
         let command = schedule_command(name, every, keep);
-        self.manage(command).await.map(drop).map_err(|error| error.during("set the schedule", &quoted(name)))
+        self.submit_snapshot_command(command)
+            .await
+            .map(drop)
+            .map_err(|error| error.during("set the schedule", &quoted(name)))
     }
 
     /// Remove a schedule. Its snapshots stay. Only for root, with a certificate that is not scoped.
     pub async fn remove_schedule(&self, name: &str) -> Result {
         let command = checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Unschedule { name });
-        self.manage(command).await.map(drop).map_err(|error| error.during("remove the schedule", &quoted(name)))
+        self.submit_snapshot_command(command)
+            .await
+            .map(drop)
+            .map_err(|error| error.during("remove the schedule", &quoted(name)))
     }
 
     /// All schedules, by name. Not for a certificate that is scoped to a directory.
@@ -49,9 +55,11 @@ impl Client {
     }
 }
 
+/// The text for [`Schedule::failure`].
 fn reason(shortage: Shortage) -> String {
     match shortage {
-        // The schedule keeps this reason until its next run, also if the disks have space again.
+        // The past tense, because the schedule keeps this reason until its next run, also if the disks have space
+        // again.
         Shortage::Disks => "the disks were full".into(),
         other => other.to_string(),
     }

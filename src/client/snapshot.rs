@@ -36,8 +36,8 @@ pub struct Snapshot {
     pub(crate) client: Client,
 }
 
-/// The space for what a snapshot has, but neither the newer snapshots nor the live tree. Older snapshots may have it
-/// too.
+/// The space that a snapshot takes: for what it has, and neither a newer snapshot nor the live tree has. Older
+/// snapshots may share these data, so deleting the snapshot may free less.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SnapshotUsage {
@@ -72,7 +72,7 @@ pub struct RestoreOptions {
     pub(crate) force: bool,
 }
 
-/// What a restore does with what is at its path.
+/// What a restore does if something exists at the path to which it restores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     /// Fail, unless the path is free or an empty directory.
@@ -92,6 +92,7 @@ pub struct OptionNames {
 }
 
 impl Existing {
+    /// The choice that the options `replace` and `missing` make. `missing` overrides `replace`.
     pub fn of(replace: bool, missing: bool) -> Existing {
         match (replace, missing) {
             (_, true) => Existing::Keep,
@@ -151,9 +152,13 @@ impl Client {
     /// # Ok(()) }) }
     /// ```
     pub async fn create_snapshot(&self, name: &str) -> Result<u64> {
+        // The verdict says whether the snapshot fits into memory and disks. The leader fills it in.
         let create = |name| SnapshotCommand::Create { name, verdict: Verdict::default() };
         let command = checked_name(name, NAME_BYTES_MAX).map(create);
-        let reply = self.manage(command).await.map_err(|error| error.during("create the snapshot", &quoted(name)))?;
+        let reply = self
+            .submit_snapshot_command(command)
+            .await
+            .map_err(|error| error.during("create the snapshot", &quoted(name)))?;
         let LogIndex(index) = ask::typed(reply)?;
         Ok(index)
     }
@@ -161,7 +166,10 @@ impl Client {
     /// Delete a snapshot. Only for root, with a certificate that is not scoped.
     pub async fn delete_snapshot(&self, name: &str) -> Result {
         let command = checked_name(name, NAME_BYTES_MAX).map(|name| SnapshotCommand::Delete { name });
-        self.manage(command).await.map(drop).map_err(|error| error.during("delete the snapshot", &quoted(name)))
+        self.submit_snapshot_command(command)
+            .await
+            .map(drop)
+            .map_err(|error| error.during("delete the snapshot", &quoted(name)))
     }
 
     /// All snapshots, oldest first. A certificate that is scoped to a directory gets those which have that directory.
@@ -178,13 +186,14 @@ impl Client {
     /// The snapshot with this name.
     pub async fn snapshot(&self, name: &str) -> Result<Snapshot> {
         let found = self.snapshots().await?.into_iter().find(|snapshot| snapshot.name() == name);
-        found.ok_or_else(|| missing("list").during("read the snapshot", &quoted(name)))
+        found.ok_or_else(|| unknown_name("list").during("read the snapshot", &quoted(name)))
     }
 
     /// All snapshots with the space that they take, oldest first. Not for a certificate that is scoped to a directory.
     pub async fn snapshot_usage(&self) -> Result<Vec<SnapshotUsage>> {
         let all = self.snapshots().await?;
         let sizes = self.ask_about_snapshots(ask::snapshot_sizes()).await?;
+        // A snapshot that was deleted between the two queries has no size, and is left out.
         let usage = |snapshot: Snapshot| {
             let SnapshotSize { disk_bytes, memory_bytes } = *sizes.get(&snapshot.entry.index)?;
             Some(SnapshotUsage { snapshot, disk_bytes, memory_bytes })
@@ -200,7 +209,7 @@ impl Client {
     /// Change the [memory limit](Client::snapshot_memory_limit), from the next snapshot on. Only for root, with a
     /// certificate that is not scoped.
     pub async fn set_snapshot_memory_limit(&self, bytes: u64) -> Result {
-        let set = self.manage(Ok(SnapshotCommand::SetMemoryLimit { bytes })).await;
+        let set = self.submit_snapshot_command(Ok(SnapshotCommand::SetMemoryLimit { bytes })).await;
         set.map(drop).map_err(|error| error.during("set", &"the limit of snapshots"))
     }
 
@@ -243,16 +252,18 @@ impl Client {
         }
     }
 
-    /// A call such as `chmod` can make a real directory of `.snapshots`, which then hides the snapshots. If that has
-    /// happened, this returns a description of the problem, and advice.
+    /// `.snapshots` is not stored, but shown by the mounts. A call such as `chmod` can make a stored directory of that
+    /// name, which then hides the snapshots. If that has happened, this returns a description of the problem, and
+    /// advice.
     pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
-    /// How much data the snapshots keep, for the message that the disks are full. The text names no snapshot, because
-    /// the sizes do not tell which snapshots share that data, nor whether the cluster will give them up by itself.
+    /// A remark for the error that the disks are full: how much deleted data the snapshots keep. `None`: they keep
+    /// none, or that is unknown. The remark recommends no snapshot to delete, because the sizes do not tell which
+    /// snapshots share the data, nor whether the cluster will delete them by itself.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
         let bytes: u64 = all.iter().map(|usage| usage.disk_bytes).sum();
@@ -260,7 +271,7 @@ impl Client {
             .then(|| format!("snapshots keep {} of deleted data; if this lasts, see `keelfs status`", size(bytes)))
     }
 
-    /// Send a query about snapshots, and say what to do about a refusal.
+    /// Send a query about snapshots. If the cluster refuses it, add advice to the error.
     pub(super) async fn ask_about_snapshots<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T> {
         let error = match self.ask(ask).await {
             Ok(answer) => return Ok(answer),
@@ -272,9 +283,11 @@ impl Client {
         Err(error.during("ask about", &"snapshots"))
     }
 
-    /// Execute a command, and say what to do about a refusal. If the command could not be built, that error is
-    /// returned, so that the caller has only one error to label.
-    pub(super) async fn manage(&self, command: Result<SnapshotCommand>) -> Result<Reply> {
+    /// Execute a command. If the cluster refuses it, add advice to the error.
+    ///
+    /// `command` is an error if the caller's arguments were invalid. That error is passed through, so that the caller
+    /// can add "cannot …" to both kinds of error in one place.
+    pub(super) async fn submit_snapshot_command(&self, command: Result<SnapshotCommand>) -> Result<Reply> {
         let command = command?;
         let is_schedule = matches!(command, SnapshotCommand::Schedule { .. } | SnapshotCommand::Unschedule { .. });
         let refusal = match self.submit(Command::Snapshot(command), Bytes::new()).await {
@@ -283,7 +296,7 @@ impl Client {
         };
         let error = Error::from(Failure::from(refusal.clone()));
         Err(match refusal {
-            Refusal::NoSuchName => missing(if is_schedule { "schedule" } else { "list" }),
+            Refusal::NoSuchName => unknown_name(if is_schedule { "schedule" } else { "list" }),
             Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
             Refusal::NotPermitted => error.and("only root may do this, with a certificate that is not scoped"),
             Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
@@ -344,8 +357,8 @@ impl Snapshot {
     }
 }
 
-/// Group consecutive trees that have the same version. `found` has an item for each snapshot, and then one for the live
-/// tree. A tree without the file ends a group.
+/// Make one [`FileVersion`] of each run of consecutive trees in which a path has the same version. `found` says what
+/// the path has in each snapshot, and lastly in the live tree. A tree without the path ends a run.
 fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<FileVersion> {
     let mut versions: Vec<FileVersion> = Vec::new();
     let mut previous_version = None;
@@ -355,12 +368,15 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
             continue;
         };
 
-        // The same version continues the last group, which then gets the metadata of this newer tree.
+        // If the version is unchanged, replace the last item by one with this tree added, and with this tree's
+        // metadata.
         let version = Some(metadata.version());
-        let group = if version == previous_version { versions.pop() } else { None };
-        let mut holders = group.map(|group| group.snapshots).unwrap_or_default();
-        holders.extend(snapshots.get(position).cloned());
-        versions.push(FileVersion { metadata, snapshots: holders, is_current: position == snapshots.len() });
+        let continued = if version == previous_version { versions.pop() } else { None };
+        let mut with_version = continued.map(|continued| continued.snapshots).unwrap_or_default();
+        let snapshot = snapshots.get(position);
+        with_version.extend(snapshot.cloned());
+        let is_live_tree = position == snapshots.len();
+        versions.push(FileVersion { metadata, snapshots: with_version, is_current: is_live_tree });
         previous_version = version;
     }
     versions
@@ -381,7 +397,7 @@ pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
-/// The name of a snapshot or a schedule as text. The cluster accepts only such names in UTF-8.
+/// The name of a snapshot or a schedule as text. The cluster refuses such a name unless it is UTF-8.
 pub(super) fn text(name: &Name) -> &str {
     str::from_utf8(name.as_bytes()).unwrap_or_default()
 }
@@ -390,7 +406,7 @@ pub(super) fn quoted(name: &str) -> String {
     format!("'{}'", printable(name.as_bytes()))
 }
 
-/// The error for an unknown name. `subcommand` is that of `keelfs snapshot` which lists the names.
-fn missing(subcommand: &str) -> Error {
+/// The error for an unknown snapshot or schedule. It refers the user to `keelfs snapshot SUBCOMMAND` for the names.
+fn unknown_name(subcommand: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("there is none of this name; see `keelfs snapshot {subcommand}`"))
 }

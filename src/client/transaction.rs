@@ -45,7 +45,8 @@ enum Change {
 pub struct Committed {
     /// The index of the transaction's log entry, which is also the index of its [events](super::Event).
     pub index: u64,
-    /// For each change in order, the version that the written or renamed-to path has now. 0: there is none.
+    /// For each change in order, the version of the file that it has written or renamed. 0: the change leaves no file,
+    /// as a removal does.
     pub versions: Vec<u64>,
 }
 
@@ -76,7 +77,7 @@ impl Transaction {
         self.change(path.as_ref(), Change::Write { contents: contents.into().into(), mode, is_ephemeral: false })
     }
 
-    /// Replace a file with one that is removed when the session ends.
+    /// Create an ephemeral file, which is removed when the session ends. It replaces a file at the path.
     pub(super) fn publish(self, path: &Path, contents: Bytes, mode: u32) -> Transaction {
         self.change(path, Change::Write { contents, mode, is_ephemeral: true })
     }
@@ -95,6 +96,7 @@ impl Transaction {
     pub(crate) async fn with_umask_of(mut self, client: &Client) -> Result<Transaction> {
         for (path, change) in &mut self.changes {
             if let Change::Write { mode, .. } = change {
+                // This only parses the path, with the usual beginning of an error.
                 let path = TreePath::with(path.as_path(), "write", |path| async { Ok(path) }).await?;
                 *mode = client.new_mode(&path, *mode).await?;
             }
@@ -119,7 +121,7 @@ impl Transaction {
         })
     }
 
-    /// Make the checks that need no cluster.
+    /// Refuse a transaction that is too large, or whose changes cannot be made in their order. This needs no cluster.
     pub(super) fn validate(&self) -> Result {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why).during("commit", &"the transaction"));
         if self.checks.len().max(self.changes.len()) > TRANSACTION_STEPS_MAX {
@@ -137,13 +139,17 @@ impl Transaction {
         }
     }
 
-    /// Find a changed path that lies below the source or the target of an earlier rename, and return both paths. All
-    /// directories are looked up before the first change, so such a path would mean something else than it says.
+    /// Find a changed path that lies below the source or the target of an earlier rename. Returns that path, and the
+    /// source or target.
+    ///
+    /// For example, a transaction renames `/new` to `/app`, and then writes `/app/x`. All directories are looked up
+    /// before the first change, so the write would go to the former `/app`, and not to the renamed directory.
     fn find_change_below_rename(&self) -> Option<(TreePath, TreePath)> {
         // Invalid paths are reported when they are looked up.
         let parse = |path: &Path| TreePath::new(path.as_os_str().as_bytes()).ok();
         let mut renamed: Vec<TreePath> = Vec::new();
         for (path, change) in &self.changes {
+            // The paths that this change names: one, or two for a rename.
             let mut paths = Vec::from_iter(parse(path));
             if let Change::RenameTo(to) = change {
                 paths.extend(parse(to));
@@ -160,10 +166,12 @@ impl Transaction {
         None
     }
 
-    /// The error for the check or change at this position. The positions count the checks first, and then the changes.
+    /// The error for a transaction that the cluster has aborted because of the check or change at `position`. Positions
+    /// count the checks first, and then the changes.
     fn refused(&self, position: usize, why: Refusal) -> Error {
         let error = match (self.checks.get(position), why) {
             (Some((path, Condition::Version(wanted))), Refusal::VersionMismatch { current: LogIndex(current) }) => {
+                // Version 0 stands for a file that does not exist.
                 let why = match (wanted, current) {
                     (0, _) => format!("exists with version {current}, and version 0 requires that it does not"),
                     (_, 0) => format!("does not exist, and version {wanted} was expected"),
@@ -179,7 +187,7 @@ impl Transaction {
         error.and("nothing was changed").during("commit", &"the transaction")
     }
 
-    /// The error for any other refusal. It names the change, if the position is that of a change.
+    /// The error for a refusal that is not a failed check. It names the change, if `position` is that of a change.
     fn refused_change(&self, position: usize, why: Refusal) -> Error {
         let error = Error::from(Failure::from(why)).and("nothing was changed");
         let change = position.checked_sub(self.checks.len()).and_then(|position| self.changes.get(position));
@@ -241,6 +249,9 @@ impl Client {
         let checks = try_join_all(transaction.checks.iter().map(|(path, condition)| self.to_check(path, *condition)));
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
+
+        // The proxy first stores the contents in the cluster as *pieces*, which are files without names. It then enters
+        // these in the fields `pieces` and `spares`, which are empty so far.
         let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
@@ -252,13 +263,15 @@ impl Client {
             Err(Failure::Refused(Refusal::Raced)) => {
                 Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
             }
-            // The reply is unexpected or unreadable (a command reads no stored data), so the outcome is unknown.
+            // `Damaged` here means an unreadable reply, because a command reads no stored data. After such a reply, or
+            // an unexpected one, the outcome is unknown.
             Ok(_) | Err(Failure::Damaged(_)) => Failure::Unknown.into(),
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
         Err(failure.during("commit", &"the transaction"))
     }
 
+    /// Look up the directory of a path, and express the condition as the state machine needs it.
     async fn to_check(&self, path: &Path, condition: Condition) -> Result<Check> {
         let at = self.location(path, "check").await?;
         Ok(match condition {
@@ -267,6 +280,7 @@ impl Client {
         })
     }
 
+    /// As [`Client::to_check`], for a change.
     async fn to_step(&self, path: &Path, change: &Change) -> Result<Step> {
         let at = self.location(path, change.action()).await?;
         Ok(match *change {

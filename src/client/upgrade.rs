@@ -7,7 +7,7 @@ use crate::fs::FORMAT;
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 
-/// How long the nodes may take to say what they run.
+/// How long the nodes may take to say which formats their releases support.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 
 impl Client {
@@ -18,6 +18,7 @@ impl Client {
         }
         let nodes = self.proxy.nodes();
         let deadline = Instant::now() + ANSWER_TIME;
+        // The roster is the list of all members.
         let Ok(roster) = nodes.roster(deadline).await else { return error.and("all nodes must run this release") };
         let addresses = nodes.addresses(&roster, deadline).await;
 
@@ -26,12 +27,13 @@ impl Client {
                 Some(address) => nodes.format_of(node, *address, deadline).await,
                 None => None,
             };
-            // A node that does not answer may be old too.
+            // `FORMAT` is the newest format that this release supports. A node that does not answer may be old too.
             let may_be_old = format.is_none_or(|format| format < FORMAT);
             may_be_old.then(|| format!("node {node} ({})", entry.member.address))
         });
         let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
 
+        // If all nodes are new, the cluster has only not raised its format yet.
         if old.is_empty() {
             error.and("the cluster is completing its upgrade: try again in a few seconds")
         } else {

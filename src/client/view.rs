@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// How long one node may take for a request, before the reader begins again at another one.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// The pause before the reader begins again. A node keeps only a few views at a time, so it may have refused one.
+/// The pause before the reader asks for a view again. A node keeps only a few views at a time, and refuses more.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Ends a view when it is dropped, and so also if the future that reads from the view is dropped.
@@ -51,6 +51,7 @@ impl Client {
         follows_links: bool,
     ) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
+            // The closure `read` is made once for each path, and must not consume these two.
             let client = &client;
             let view = &view;
             let mut files = Vec::new();
@@ -58,7 +59,7 @@ impl Client {
             for path in paths {
                 let read = |path| async move {
                     let path = if follows_links { client.real_path(&path).await? } else { path };
-                    client.read_in(view, &path, bytes_left).await
+                    client.read_from_view(view, &path, bytes_left).await
                 };
                 let (metadata, contents) = TreePath::with(path, "read", read).await?;
                 bytes_left -= metadata.size();
@@ -69,8 +70,9 @@ impl Client {
         .await
     }
 
-    async fn read_in(&self, view: &View, path: &TreePath, bytes_max: u64) -> Result<(Metadata, Contents)> {
-        let file = self.resolve(path).await.map_err(of_view)?;
+    /// Read a whole file. This client must [answer from](Client::as_of) the same view.
+    async fn read_from_view(&self, view: &View, path: &TreePath, bytes_max: u64) -> Result<(Metadata, Contents)> {
+        let file = self.resolve(path).await.map_err(view_error)?;
         check_is_file(&file)?;
         if file.size > bytes_max {
             let why = format!("the files have more than {WHOLE_READ_BYTES_MAX} bytes together; make a backup instead");
@@ -79,7 +81,7 @@ impl Client {
         let mut bytes = Vec::with_capacity(file.size as usize);
         for offset in (0..file.size).step_by(BODY_BYTES_MAX) {
             let read = view.read(file.ino, offset, BODY_BYTES_MAX as u32, self.deadline()).await;
-            bytes.extend_from_slice(&read.map_err(of_view)?);
+            bytes.extend_from_slice(&read.map_err(view_error)?);
         }
         Ok((Metadata(file), Contents { bytes, version: file.version.0 }))
     }
@@ -113,7 +115,7 @@ impl Client {
 
 /// The error of a call to a view. A node that no longer has the view refuses with `SessionEnded`. That becomes
 /// `Unavailable`, after which [`Client::at_one_moment`] begins again.
-pub(super) fn of_view(failure: Failure) -> Error {
+pub(super) fn view_error(failure: Failure) -> Error {
     match failure {
         Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
         failure => failure.into(),

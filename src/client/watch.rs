@@ -7,7 +7,7 @@
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use super::view::of_view;
+use super::view::view_error;
 use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
 use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
 use crate::proxy::{Events, Failure, Gap, View};
@@ -93,11 +93,11 @@ impl WatchOptions {
 pub struct Watcher {
     client: Client,
     path: TreePath,
-    /// The path as the nodes expect it, where the root is empty.
+    /// The same path as the nodes expect it: the root is the empty string instead of `/`.
     top: Bytes,
     /// The last log entry whose events have been fetched.
     through: LogIndex,
-    /// The events for what existed at the start, until they are returned.
+    /// The events of [`WatchOptions::initial`], until they are returned.
     initial: Vec<Event>,
 }
 
@@ -125,10 +125,13 @@ impl Client {
             return Err(Error::new(ErrorKind::InvalidInput, format!("its path has more than {PATH_BYTES_MAX} bytes")));
         }
         let top = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
+
+        // Find the entry after which the watcher begins, and the events that it returns before those of later entries.
         let (through, initial) = match start {
             Start::Now => (self.events(&top, None).await?.through, Vec::new()),
             Start::Since(index) => (LogIndex(index), Vec::new()),
             Start::Initial => {
+                // List a view, so that the listing is the tree as of exactly one entry.
                 let path = &path;
                 let list = |client: Client, view: Arc<View>| async move {
                     let events = client.initial_events(path, view.at()).await?;
@@ -140,9 +143,12 @@ impl Client {
         Ok(Watcher { client: self.clone(), path, top, through, initial })
     }
 
-    /// Ask a node for the events after an entry. Without an entry, the answer only tells where the log is now.
+    /// Ask a node for the events that follow the entry `after`. With `None`, the answer has no events, and only tells
+    /// the index of the newest entry.
     async fn events(&self, top: &Bytes, after: Option<LogIndex>) -> Result<Events> {
-        match Box::pin(self.proxy.nodes().events(top, after, SessionId(0), self.deadline())).await {
+        // The node leaves out the events of one session. No session has the number 0, so this leaves out none.
+        let except = SessionId(0);
+        match Box::pin(self.proxy.nodes().events(top, after, except, self.deadline())).await {
             Ok(Ok(events)) => Ok(events),
             Ok(Err(Gap::Gone { oldest: LogIndex(oldest) })) => Err(Error::new(
                 ErrorKind::HistoryGone { oldest },
@@ -162,11 +168,12 @@ impl Client {
     /// which are sorted by name.
     async fn initial_events(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>> {
         let mut stack: Vec<(TreePath, Attributes)> = match self.resolve(top).await {
+            // The watched path need not exist.
             Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => Vec::new(),
-            found => vec![(top.clone(), found.map_err(of_view)?)],
+            found => vec![(top.clone(), found.map_err(view_error)?)],
         };
         let mut events = Vec::new();
-        let mut bytes = 0;
+        let mut memory_bytes = 0;
         while let Some((path, found)) = stack.pop() {
             events.push(Event {
                 index: index.0,
@@ -180,18 +187,18 @@ impl Client {
 
             let first_entry = stack.len();
             let mut pages = Pages::of(found.ino);
-            while let Some(page) = self.next_page(&mut pages).await.map_err(of_view)? {
+            while let Some(page) = self.next_page(&mut pages).await.map_err(view_error)? {
                 for entry in page {
                     let below = path.join(entry.name.as_bytes());
-                    bytes += below.as_bytes().len() + INITIAL_EVENT_BYTES;
-                    if bytes > INITIAL_EVENTS_BYTES_MAX {
+                    memory_bytes += below.as_bytes().len() + INITIAL_EVENT_BYTES;
+                    if memory_bytes > INITIAL_EVENTS_BYTES_MAX {
                         let why = "its listing takes more than 1 GiB; watch the directories in it one by one";
                         return Err(Error::new(ErrorKind::InvalidInput, why));
                     }
                     stack.push((below, entry.attributes));
                 }
             }
-            // Sort in reverse, because the stack returns its last item first.
+            // Sort this directory's entries in reverse, because the stack returns its last item first.
             stack[first_entry..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
         }
         Ok(events)
@@ -211,7 +218,8 @@ impl Watcher {
         Ok(events)
     }
 
-    /// All events up to this entry have been returned, unless the initial ones are still to come.
+    /// The index of the last log entry whose events have been returned. The events of [`WatchOptions::initial`] have
+    /// this index too, but are returned only by the first call of [`Watcher::next`].
     pub fn index(&self) -> u64 {
         self.through.0
     }
@@ -228,9 +236,9 @@ impl Watcher {
         Ok(events.into_iter().map(|event| self.convert(event)).collect())
     }
 
-    /// Convert an event of a node, whose paths begin at the watched path.
+    /// Convert an event from a node. Its paths are relative to the watched path, so that path is put in front of them.
     fn convert(&self, event: fs::Event) -> Event {
-        let whole = |rest: &[u8]| match [&self.top, rest].concat() {
+        let whole = |relative: &[u8]| match [&self.top, relative].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),
         };

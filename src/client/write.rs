@@ -28,8 +28,8 @@ const UNFINISHED_NS: u64 = 86_400_000_000_000;
 pub(super) const MODE: u32 = 0o644;
 /// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
-/// A file of up to so many bytes is copied, which takes one command. A larger one shares its data with the copy, which
-/// takes five.
+/// [`Client::copy`] reads a file of up to this size, and writes it again, which takes one command. For a larger file,
+/// the copy *shares* the data: it gets extents that point to the same bodies. That takes several commands.
 const COPIED_BYTES_MAX: u32 = 64 << 10;
 /// Setuid and setgid.
 const PRIVILEGES: u32 = 0o6000;
@@ -83,7 +83,7 @@ type Stream<'a> = &'a mut (dyn AsyncRead + Unpin + Send);
 
 /// Where the new content comes from.
 enum NewContent<'a> {
-    /// From a stream, of which the `first` bytes were read. If they fit into one command, the stream has ended.
+    /// From a stream. `first` is what has been read of it. If that fits into one command, it is the whole content.
     Read { first: Bytes, rest: Stream<'a> },
     /// From another file in the tree, whose data is shared.
     Shared(Ino),
@@ -145,14 +145,14 @@ impl Client {
 
     async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> Result<Metadata> {
         let write = |path| async move {
-            // One byte more shows whether the content fits into one command.
+            // Read one byte more than fits into one command, to find out whether the content is larger.
             let first = read_at_most(rest, PUT_BYTES_MAX + 1).await?;
             self.put(&path, NewContent::Read { first, rest }, options).await
         };
         TreePath::with(path, options.action(), write).await
     }
 
-    /// Write at most [`PUT_BYTES_MAX`], without copying them.
+    /// Write a content of at most [`PUT_BYTES_MAX`] bytes. Unlike [`Client::write`], this does not copy it in memory.
     pub(crate) async fn write_small(&self, path: &TreePath, first: Bytes, options: WriteOptions) -> Result<Metadata> {
         self.put(path, NewContent::Read { first, rest: &mut tokio::io::empty() }, options).await
     }
@@ -166,17 +166,18 @@ impl Client {
     async fn copy_path(&self, from: &Path, to: &Path, options: WriteOptions) -> Result<Metadata> {
         let deadline = self.deadline();
         loop {
-            let (ino, small) =
+            let (ino, small_content) =
                 TreePath::with(from, "read", |from| async move { self.find_source(&from).await }).await?;
             let put = |to| async move {
-                match small {
+                match small_content {
                     Some(bytes) => self.write_small(&to, bytes, options).await,
                     None => self.put(&to, NewContent::Shared(ino), options).await,
                 }
             };
             let copied = TreePath::with(to, options.action(), put).await;
 
-            // `NotFound` may mean that the source was replaced since it was found. Then try again with the new source.
+            // `NotFound` can be about the target, or about a source inode that was replaced since it was found. Try
+            // again only in the second case, which shows in that the inode is gone.
             let is_missing = copied.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
             if !is_missing || Instant::now() >= deadline {
                 return copied;
@@ -198,14 +199,15 @@ impl Client {
                     return Ok((file.ino, Some(reader.chunk().await?.unwrap_or_default())));
                 }
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                // It has grown, or was replaced.
+                // The file has grown or was replaced since the lookup. Treat it as a large one.
                 _ => {}
             }
         }
         Ok((file.ino, None))
     }
 
-    /// Write a file in whichever way its content needs, and make the errors of these ways the same.
+    /// Write a file with one command if its content is small, and otherwise through a hidden file. Both ways give the
+    /// same errors.
     async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
         let expiry = expiry(options.ttl)?;
         let mode = options.mode.unwrap_or(MODE);
@@ -219,12 +221,13 @@ impl Client {
         };
 
         match written {
-            // If version 0 was expected, the refusal says only that the file exists. Look up its version.
+            // Version 0 demands that the file does not exist. The refusal says only that it does, but the caller is
+            // promised the current version. Look it up; it is 0 if the file has been removed since.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && options.version == Some(0) => {
                 let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
                 Err(Failure::from(Refusal::VersionMismatch { current }).into())
             }
-            // The refusal does not say which kind of file is in the way. The check gives an error that does.
+            // The refusal does not say which kind of file is in the way. `check_is_file` gives an error that does.
             Err(error) if error.kind() == ErrorKind::WrongKind => {
                 if let Some(found) = self.find(path).await? {
                     check_is_file(&found)?;
@@ -236,7 +239,8 @@ impl Client {
         }
     }
 
-    /// Remove the expiry that a file has inherited from its directory. The write itself has no way to decline it.
+    /// A new file inherits the `default-ttl` of its directory, and the commands that write it cannot decline that. So
+    /// for a `ttl` of zero, remove the expiry afterwards.
     async fn end_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
         let end = async {
             match self.seconds_left(file.ino).await? {
@@ -252,7 +256,9 @@ impl Client {
     async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {
         let WriteTarget { location, expected, expiry, mode } = to;
 
-        // A conditional write to an existing file waits for this client's earlier ones, and keeps its turn to the end.
+        // If many tasks swap one file, all but one must fail. So a write that expects an existing version waits for
+        // this client's earlier writes to the file. If there was one, a query may show the failure without a log entry.
+        // `_turn` keeps later writes waiting until this function returns.
         let mut _turn = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected {
             let turn = self.queues.wait_for_turn(&location).await;
@@ -281,7 +287,8 @@ impl Client {
         }
     }
 
-    /// Fail if a query shows that the file has another version. In all other cases, the command will decide.
+    /// Fail if a query shows that the file has another version than `expected`. Otherwise succeed, even if the query
+    /// fails: the write's command compares the version again.
     async fn refuse_outdated(&self, location: &Location, expected: LogIndex) -> Result<(), Failure> {
         match self.ask(ask::lookup(location.parent, location.name.clone())).await {
             Ok(file) if file.kind == FileKind::File && file.version != expected => {
@@ -333,7 +340,7 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
     result
 }
 
-/// `old` is the file that had the target's name at the start.
+/// Fill the hidden file, and give its content to the target. `old` is the file that had the target's name at the start.
 async fn fill_and_put(
     client: &Client,
     hidden: &HiddenFile,
@@ -365,27 +372,31 @@ pub fn hidden_name() -> Result<Name> {
     Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))
 }
 
-/// Give the file `to` the data of a single version of the file `from`.
+/// Let the empty file `to` share the data of a single version of the file `from`.
 async fn share(client: &Client, to: Ino, from: Ino) -> Result {
     let copy = |offset| {
         let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
         client.execute::<Copied>(command, Bytes::new())
     };
     for _ in 0..ATTEMPTS {
-        // One command shares all of a file, unless the file has thousands of extents.
+        // One command shares all of a file, unless the file has thousands of extents. It replies how many bytes it has
+        // shared.
         let before = client.ask(ask::attributes(from)).await?;
         let Copied(mut end) = copy(0).await?;
         if end >= before.size {
             return Ok(());
         }
 
-        // Between further commands, the source may change. Then empty the copy, and begin again.
+        // Share the rest with further commands.
         while end < before.size {
             match copy(end).await? {
+                // The source has become shorter.
                 Copied(0) => break,
                 Copied(length) => end += length,
             }
         }
+
+        // If the source has changed between these commands, the copy mixes two versions. Empty it, and begin again.
         if client.ask(ask::attributes(from)).await?.version == before.version {
             return Ok(());
         }
@@ -412,27 +423,28 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Re
 }
 
 /// For nodes without `PutFile`: give the hidden file the attributes of the target, and rename it over the target.
-/// `before` is the file that had the target's name at the start.
+/// `old` is the file that had the target's name at the start.
 async fn replace_by_rename(
     client: &Client,
     hidden: &HiddenFile,
     to: &WriteTarget,
-    before: Option<Attributes>,
+    old: Option<Attributes>,
 ) -> Result<Attributes, Failure> {
-    // This makes the rename conditional.
+    // With this attribute on the hidden file, the cluster refuses its rename unless the target has that version.
     if let Expected::Version(version) = to.expected {
         client.run(Command::SetReplaceIf { ino: hidden.ino, version: Some(version) }).await?;
     }
     let deadline = client.deadline();
     loop {
-        let now = current_file(client, to).await?;
-        let copied = copy_attributes(client, hidden.ino, before.as_ref(), now.as_ref()).await;
+        let current = current_file(client, to).await?;
+        let copied = copy_attributes(client, hidden.ino, old.as_ref(), current.as_ref()).await;
         let result = match copied {
-            Ok(()) => rename(client, hidden, to, now).await,
+            Ok(()) => rename(client, hidden, to, current).await,
             Err(failure) => Err(failure),
         };
         match result {
-            // Another client has replaced or removed a file in the meantime. Try again, unless it was the hidden file.
+            // Another client has replaced or removed the target, or the hidden file. Only in the first case can another
+            // attempt succeed. So look up the hidden file, which ends the loop with an error if it is gone.
             Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => {
                 client.ask(ask::lookup(hidden.location.parent, hidden.location.name.clone())).await?;
             }
@@ -441,18 +453,23 @@ async fn replace_by_rename(
     }
 }
 
-/// Give the hidden file its final expiry, and rename it, provided that the target's name still refers to `seen`.
+/// Give the hidden file its final expiry, and rename it over the target. The rename fails with `Raced` unless the
+/// target's name still refers to `seen`, or is still free if `seen` is `None`.
 async fn rename(
     client: &Client,
     hidden: &HiddenFile,
     to: &WriteTarget,
     seen: Option<Attributes>,
 ) -> Result<Attributes, Failure> {
-    // As with `Put`, a new file keeps the default expiry of its directory.
+    // If the target is new and the caller has set no expiry, it gets the default expiry of its directory, as with
+    // `Put`.
     let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
-    let name = Bytes::from_static(b"user.keelfs.default-ttl");
-    let default = if inherits { client.xattr(hidden.location.parent, name).await? } else { None };
-    let expiry = default.map_or(Ok(to.expiry), |ttl| syntax::parse_ttl(&ttl))?;
+    let attribute = Bytes::from_static(b"user.keelfs.default-ttl");
+    let default_ttl = if inherits { client.xattr(hidden.location.parent, attribute).await? } else { None };
+    let expiry = match default_ttl {
+        Some(ttl) => syntax::parse_ttl(&ttl)?,
+        None => to.expiry,
+    };
     client.run(Command::SetExpiry { ino: hidden.ino, expiry }).await?;
 
     let rename = Command::Rename {
@@ -460,6 +477,7 @@ async fn rename(
         to: to.location.clone(),
         mode: RenameMode::Replace,
         moved: Some(hidden.ino),
+        // The outer `Some` asks for the comparison. An inner `None` demands a free name.
         replaced: Some(seen.map(|file| file.ino)),
     };
     client.execute(rename, Bytes::new()).await
@@ -476,19 +494,21 @@ async fn current_file(client: &Client, to: &WriteTarget) -> Result<Option<Attrib
     }
 }
 
-/// Copy owner, mode, access list and attributes of the replaced file, so that the same users as before can access the
-/// new one. If the replaced file was removed in the meantime, owner and mode are still known from `before`.
+/// Give the hidden file `ino` the owner, mode, access list and attributes of the target, so that the same users as
+/// before can access it. `current` is the target now, and `old` is the target at the start of the write. If the target
+/// was removed in between, only its owner and mode are still known.
 async fn copy_attributes(
     client: &Client,
     ino: Ino,
-    before: Option<&Attributes>,
-    now: Option<&Attributes>,
+    old: Option<&Attributes>,
+    current: Option<&Attributes>,
 ) -> Result<(), Failure> {
-    let Some(file) = now.or(before) else { return Ok(()) };
+    let Some(file) = current.or(old) else { return Ok(()) };
     let set = |changes| client.run(Command::SetAttributes { ino, changes });
     let mode = mode_after_write(file.mode);
 
-    // Only the owner gets access until the access list is set: without the list, the group bits would grant more.
+    // In a file with an access list, the group bits of the mode are the limit for all entries of the list. Without the
+    // list, they would grant that much to the file's group. So only the owner gets access until the list is set.
     let for_owner = AttributeChanges {
         uid: Some(file.uid),
         gid: Some(file.gid),
@@ -496,10 +516,10 @@ async fn copy_attributes(
         ..AttributeChanges::default()
     };
     set(for_owner).await?;
-    if let Some(file) = now {
-        let acl = client.xattr(file.ino, AclKind::Access.name().into()).await?;
+    if let Some(current) = current {
+        let acl = client.xattr(current.ino, AclKind::Access.name().into()).await?;
         client.run(Command::SetAcl { ino, kind: AclKind::Access, acl, keep_setgid: true }).await?;
-        copy_xattrs(client, ino, file.ino).await?;
+        copy_xattrs(client, ino, current.ino).await?;
     }
     set(AttributeChanges { mode: Some(mode), ..AttributeChanges::default() }).await
 }
@@ -509,7 +529,7 @@ fn mode_after_write(mode: u32) -> u32 {
     if rustix::process::geteuid().is_root() { mode } else { mode & !PRIVILEGES }
 }
 
-/// Make the plain attributes of a file the same as those of `from`.
+/// Make the extended attributes of `ino` the same as those of `from`, except the access list and the capabilities.
 async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure> {
     let names = plain_xattrs(client, from).await?;
     for name in plain_xattrs(client, ino).await?.into_iter().filter(|name| !names.contains(name)) {
@@ -525,6 +545,7 @@ async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure
 /// The names of a file's *plain* attributes: all except the access list, which has a command of its own, and the file
 /// capabilities, which a write clears.
 async fn plain_xattrs(client: &Client, ino: Ino) -> Result<Vec<Bytes>, Failure> {
+    // Each name in the list ends with a zero byte.
     let list = client.ask(ask::list_xattrs(ino)).await?;
     let is_plain = |name: &Bytes| !name.is_empty() && *name != AclKind::Access.name() && *name != CAPABILITIES;
     Ok(list.split(|byte| *byte == 0).map(Bytes::copy_from_slice).filter(is_plain).collect())
