@@ -39,8 +39,10 @@ impl Budget {
         }
     }
 
-    /// Returns when the budget is used up, at the earliest after [`IDLE_CROWDED`]: the holder of a permit has this time
-    /// to transfer more bytes.
+    /// Check the budget once every [`IDLE_CROWDED`], and return when too little is left for the largest permit.
+    ///
+    /// A connection that holds a permit races this against its large transfers, and ends if this returns first. So a
+    /// client has at least `IDLE_CROWDED` for a transfer, and more while the budget has room.
     pub async fn used_up(&self) {
         loop {
             sleep(IDLE_CROWDED).await;

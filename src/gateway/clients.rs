@@ -1,8 +1,9 @@
 //! The connected clients: how many there are, and which one is disconnected if there are too many.
 //!
-//! Decision: if all places are taken, a new client replaces the one that has been idle longest, provided that was for
-//! more than [`IDLE_CROWDED`]. Otherwise a few programs that connect and send nothing would keep out all others until
-//! the idle limit ends their connections. Cost: on a crowded node a client must be ready to reconnect.
+//! Decision: at the limit of connections, a new client replaces the client that has been idle longest, if that one has
+//! been idle for more than [`IDLE_CROWDED`]. Otherwise a few programs that connect and send nothing could keep out all
+//! others for the ten minutes that an idle connection may last. Cost: on a crowded node a client must be ready to
+//! reconnect.
 
 use crate::limits::CS733_IDLE_CROWDED_SECONDS;
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A client that has been idle for longer than this can be disconnected for another one.
 pub const IDLE_CROWDED: Duration = Duration::from_secs(CS733_IDLE_CROWDED_SECONDS);
-/// How long a connection that only waits for bytes may take to end.
+/// How long a new client waits for the idle connection that it replaces to end.
 const END_TIME: Duration = Duration::from_millis(100);
 
 /// Since when a connection has been waiting for bytes of its client; `None` while it works for the client.
@@ -46,6 +47,7 @@ struct Slot {
     stop: CancellationToken,
 }
 
+/// The connections of one listener, of which there may be `max`.
 pub struct Clients {
     max: usize,
     /// A task for each connection.
@@ -71,6 +73,7 @@ impl Clients {
 
     /// Whether there is space for one more client. If necessary, the client that has been idle longest is disconnected.
     pub async fn admit_one(&mut self) -> bool {
+        // Connections that have ended still count until their tasks are joined.
         while let Some(ended) = self.tasks.try_join_next_with_id() {
             self.remove(ended);
         }
@@ -78,6 +81,7 @@ impl Clients {
             return true;
         }
 
+        // Stop the connection that has been idle longest. Any connection that ends in time makes space.
         let Some(slot) = self.longest_idle(Instant::now()) else { return false };
         slot.stop.cancel();
         let Ok(Some(ended)) = timeout(END_TIME, self.tasks.join_next_with_id()).await else { return false };
@@ -90,6 +94,7 @@ impl Clients {
         idle.min_by_key(|(since, _)| *since).map(|(_, slot)| slot)
     }
 
+    /// Remove the slot of a task that has returned or panicked.
     fn remove(&mut self, ended: Result<(Id, ()), JoinError>) {
         let id = ended.map_or_else(|panicked| panicked.id(), |(id, ())| id);
         self.connected.remove(&id);

@@ -1,6 +1,10 @@
 //! One client connection: bytes in, responses out in the order of the requests. Every wait has a deadline.
 //!
 //! An idle client uses a socket and a task. Buffers are allocated when bytes arrive, and freed after the last response.
+//!
+//! Large contents are limited by a memory [budget](super::budget) that all connections share. A connection waits for a
+//! *permit* from that budget before it receives or sends such a content. While the budget is used up, a connection
+//! that holds a permit and stalls is ended, so that others get the memory.
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;
@@ -60,6 +64,7 @@ struct Connection {
     request_begun: Option<Instant>,
     /// Responses that have not been sent yet.
     out: Vec<u8>,
+    /// Tells the listener how long this connection has waited for its client. A long wait lets a new client replace it.
     idle: IdleTimer,
 }
 
@@ -68,12 +73,13 @@ impl Connection {
         loop {
             while let Some(event) = self.parser.next_event() {
                 self.request_begun = None;
-                // The content stays in memory until the request has been executed.
+                // The content stays in memory until the request has been executed, so keep its permit until then.
                 let _permit = self.permit.take();
                 match event {
                     // Boxed, so that an idle connection does not hold the memory of this future.
                     Parsed::Request(request) => Box::pin(self.execute(request)).await?,
                     Parsed::Malformed => self.respond(Response::Malformed).await?,
+                    // The end of the malformed request is unknown, so no further request can be found.
                     Parsed::OutOfSync => {
                         self.respond(Response::Malformed).await?;
                         return Box::pin(self.close()).await;
@@ -84,19 +90,21 @@ impl Connection {
                 }
             }
 
-            self.send().await?;
+            // All complete requests are executed. Send their responses, and wait for more bytes.
+            self.send_buffered().await?;
             let Some(received) = stop.run_until_cancelled(self.receive()).await else { return Ok(()) };
-            if received? == 0 {
+            let has_client_finished = received? == 0;
+            if has_client_finished {
                 return Ok(());
             }
         }
     }
 
-    /// Wait for bytes of the client, and before large contents for a permit. Returns the number of bytes, which is 0 if
-    /// the client has finished sending.
+    /// Wait for bytes of the client, and pass them to the parser. If the parser awaits a large content, first wait for
+    /// a permit. Returns the number of bytes, which is 0 if the client has finished sending.
     async fn receive(&mut self) -> io::Result<usize> {
         if self.permit.is_none() {
-            self.permit = self.common.budget.take(self.parser.awaited()).await;
+            self.permit = self.common.budget.take(self.parser.awaited_content_bytes()).await;
             if self.permit.is_some() {
                 // The time limit of the request does not include the wait for the permit.
                 self.request_begun = None;
@@ -112,14 +120,15 @@ impl Connection {
             }
             self.idle.stop();
             match self.socket.try_read_buf(&mut self.parser.space()) {
+                // The socket only seemed readable.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read,
             }
         }
     }
 
-    /// A client may be idle between requests. A request that has begun must be complete in time, even if bytes keep
-    /// arriving.
+    /// When the wait for the next bytes must end. Between requests, each wait gets the time [`IDLE`]. Within a request,
+    /// all waits share the time [`TRANSFER`], so that a client cannot prolong a request by sending single bytes.
     fn read_deadline(&mut self) -> Instant {
         if self.parser.is_within_request() {
             *self.request_begun.get_or_insert_with(Instant::now) + TRANSFER
@@ -145,14 +154,15 @@ impl Connection {
         self.respond(response).await
     }
 
+    /// Add a response to the buffer. It is sent when the buffer is full, or no further request is waiting.
     async fn respond(&mut self, response: Response) -> io::Result<()> {
         response.append_to(&mut self.out);
         self.send_if_full().await
     }
 
-    /// Send the response to a `read`. Each piece after the first is checked to be of the version that the first line
-    /// names. If the file has changed, the connection is closed: the client gets fewer bytes than announced, but never
-    /// bytes of another version.
+    /// Send the response to a `read`: a line with the version and the size, and then the content in pieces. The reader
+    /// fails if the file changes between two pieces. That closes the connection: the client gets fewer bytes than
+    /// announced, but never bytes of another version.
     async fn send_contents(&mut self, mut contents: Download) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {
@@ -160,7 +170,8 @@ impl Connection {
                 self.out.extend_from_slice(&piece);
                 self.send_if_full().await?;
             } else {
-                self.send().await?;
+                // Send a large piece without copying it to the buffer. What is in the buffer must go first.
+                self.send_buffered().await?;
                 tokio::select! {
                     sent = timeout(TRANSFER, self.socket.write_all(&piece)) => sent??,
                     () = self.common.budget.used_up() => return Err(too_slow()),
@@ -172,10 +183,10 @@ impl Connection {
     }
 
     async fn send_if_full(&mut self) -> io::Result<()> {
-        if self.out.len() >= BATCH_BYTES { self.send().await } else { Ok(()) }
+        if self.out.len() >= BATCH_BYTES { self.send_buffered().await } else { Ok(()) }
     }
 
-    async fn send(&mut self) -> io::Result<()> {
+    async fn send_buffered(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
             timeout(TRANSFER, self.socket.write_all(&self.out)).await??;
             self.out = Vec::new();
@@ -186,7 +197,7 @@ impl Connection {
     /// Send the remaining responses and close. Closing a socket with unread bytes resets the connection, and the client
     /// may lose the last responses; so what it still sends is read and dropped for a short time.
     async fn close(&mut self) -> io::Result<()> {
-        self.send().await?;
+        self.send_buffered().await?;
         self.socket.shutdown().await?;
         let mut sink = [0; 4096];
         let drain = async { while self.socket.read(&mut sink).await.is_ok_and(|length| length > 0) {} };

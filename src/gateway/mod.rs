@@ -26,11 +26,13 @@
 //!   each starts after the response to the one before. Cost: pipelining saves network round trips, but no rounds of
 //!   Raft. A client that needs more parallelism opens more connections.
 //!
-//! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory, and the work in progress
-//! is bounded by making clients wait: for memory for large contents, and for their turn in the session. Every client
-//! has time limits (`CS733_*` in [`limits`](crate::limits)). Above the limit of connections, the client that has been
-//! idle longest is disconnected. If none has been idle for some seconds, the new one gets `ERR_INTERNAL` and is
-//! disconnected. A failure of one connection, even a panic, ends only that connection.
+//! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory. Busy clients are not
+//! refused, but wait: a large content waits for memory, and a command waits while the gateway's session has too many
+//! commands in flight. Every client has time limits (`CS733_*` in [`limits`](crate::limits)).
+//!
+//! At the limit of connections, a new client replaces the client that has been idle longest. If none has been idle for
+//! some seconds, the new client gets `ERR_INTERNAL` and is disconnected. A failure of one connection, even a panic,
+//! ends only that connection.
 
 mod budget;
 mod clients;
@@ -56,7 +58,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, which usually means that no file descriptor is left. Avoids a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// For fuzzing: the number of requests and errors in the bytes of a client that arrive in these pieces.
+/// For fuzzing: parse the bytes of a client, which arrive in these pieces, and count the requests and errors.
 #[doc(hidden)]
 pub fn fuzz_requests<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> usize {
     let mut parser = parser::Parser::default();
@@ -111,7 +113,8 @@ async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, 
     clients.end(DRAIN).await;
 }
 
-/// Send an error to a client above the limit. The socket buffer is empty, so the write does not wait.
+/// Send an error to a client above the limit of connections. Nothing was sent on this socket before, so the write does
+/// not hold up the listener; the timeout is only a safeguard.
 async fn refuse(mut socket: TcpStream) {
     let mut line = Vec::new();
     Response::Internal.append_to(&mut line);

@@ -1,8 +1,9 @@
-//! The four operations as calls of the client.
+//! The four requests of the cs733 protocol, as calls of the library's client.
 //!
-//! `write`, `cas` and `delete` are one command each. `read` needs three queries, in this order: the inode and its
-//! version, the seconds left, the bytes and their version. Versions only increase. So if the two versions are equal,
-//! all results belong to the same version; otherwise all three queries are repeated until the deadline.
+//! `write`, `cas` and `delete` are one command each. The response to `read` has a version, the seconds until the file
+//! expires, and the bytes, which must all belong together. They take three queries, in this order: the inode with its
+//! version, the seconds, and the bytes with their version. Versions only increase. So if the first and the last query
+//! return the same version, the file was not written in between. Otherwise all three are repeated until the deadline.
 
 use super::budget::{Budget, Permit};
 use super::responses::Response;
@@ -17,8 +18,9 @@ use std::time::{Duration, Instant};
 pub struct Download {
     /// Each of its chunks has at most [`BODY_BYTES_MAX`] bytes.
     pub reader: Reader,
+    /// The time until the file expires. 0: it does not, as in the protocol.
     seconds_left: u64,
-    /// The permit for the chunk that is in memory.
+    /// The memory that the budget has granted for one chunk.
     _permit: Permit,
 }
 
@@ -39,6 +41,8 @@ pub async fn write(
     content: Bytes,
 ) -> Response {
     let mut options = WriteOptions::new();
+    // In the protocol, an expiry of 0 is the same as none. The library's `ttl` of zero would do more: it also removes
+    // the default expiry that a new file gets from its directory.
     if let Some(ns @ 1..) = expiry_ns {
         options = options.ttl(Duration::from_nanos(ns));
     }
@@ -48,7 +52,8 @@ pub async fn write(
 
     match client.write_small(&path(&name), content, options).await.map_err(Response::from) {
         Ok(file) => Response::Written { version: LogIndex(file.version()) },
-        // The name belongs to a directory or a device, so "file not found" would be misleading.
+        // A plain `write` creates a missing file. So here the name belongs to something that is not a regular file,
+        // such as a directory, and "file not found" would be misleading.
         Err(Response::FileNotFound) if version.is_none() => Response::Internal,
         Err(response) => response,
     }
@@ -77,6 +82,7 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
     Err(Error::new(ErrorKind::Changed, "it changed during each attempt to read it"))
 }
 
+/// Read the expiry of a file that was found, and then its first chunk.
 async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;

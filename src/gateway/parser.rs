@@ -7,8 +7,8 @@
 //! cas NAME VERSION COUNT [EXPIRY]     likewise; EXPIRY is in seconds
 //! ```
 //!
-//! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived, [`Parser::next_event`] returns complete
-//! requests. The same stream gives the same events however it is split into pieces.
+//! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived. [`Parser::next_event`] returns the next
+//! *event*: a complete request, or an error. The same stream gives the same events however it is split into pieces.
 //!
 //! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete`
 //! end with their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or
@@ -26,7 +26,7 @@ use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const CRLF_BYTES: usize = 2;
-const SUBCOMMANDS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
+const VERBS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
 /// Bytes read at a time when the length of the request is not known yet.
 const PIECE_BYTES: usize = 4 << 10;
 
@@ -50,8 +50,8 @@ pub enum Parsed {
     OutOfSync,
 }
 
-/// Holds at most one incomplete request, and the bytes that were pushed since [`Parser::next_event`] last returned
-/// `None`.
+/// The parser of one connection. Its buffer has at most one incomplete request, and the bytes that have arrived since
+/// [`Parser::next_event`] last returned `None`.
 #[derive(Default)]
 pub struct Parser {
     buffer: BytesMut,
@@ -71,7 +71,7 @@ enum Expecting {
     OutOfSync,
 }
 
-/// The first line of a `write` (without version) or `cas`.
+/// The operands in the first line of a `write` or a `cas`, except the count. Only a `cas` has a version.
 struct Head {
     name: Name,
     version: Option<LogIndex>,
@@ -123,7 +123,9 @@ impl Parser {
         }
     }
 
-    /// The buffer for the next bytes. It is limited, so that a read does not go beyond content that is awaited.
+    /// Space at the end of the buffer, into which the caller can read from its socket instead of calling
+    /// [`Parser::push`]. While a content is awaited, the space ends with that content and its CRLF. It is never empty,
+    /// because a read of 0 bytes would look like the end of the stream.
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         let bytes = match self.state {
             Expecting::Content { length, .. } => (length + CRLF_BYTES).saturating_sub(self.buffer.len()).max(1),
@@ -133,8 +135,8 @@ impl Parser {
         (&mut self.buffer).limit(bytes)
     }
 
-    /// Length of the content that is awaited; 0: none is.
-    pub fn awaited(&self) -> usize {
+    /// The whole length of the content that is arriving. 0 if the parser awaits no content.
+    pub fn awaited_content_bytes(&self) -> usize {
         match self.state {
             Expecting::Content { length, .. } => length,
             _ => 0,
@@ -161,13 +163,16 @@ impl Parser {
 
     /// Remove the content and its CRLF from the buffer. `None`: they are incomplete.
     fn take_content(&mut self, length: usize) -> Option<Parsed> {
-        match self.buffer.get(length..)? {
+        let after_content = self.buffer.get(length..)?;
+        match after_content {
             [b'\r', b'\n', ..] => {}
             [] | [b'\r'] => return None,
             _ => return Some(self.out_of_sync()),
         }
         let content = self.buffer.split_to(length).freeze();
         self.buffer.advance(CRLF_BYTES);
+
+        // `take` also resets the state, so that the parser expects a line again.
         match std::mem::take(&mut self.state) {
             Expecting::Content { head: Some(head), .. } => Some(Parsed::Request(head.with(content))),
             _ => Some(Parsed::Malformed),
@@ -206,7 +211,7 @@ fn line_end(buffer: &[u8]) -> LineEnd {
     match window.iter().position(|byte| *byte == b'\n') {
         Some(feed) if feed > 0 && window[feed - 1] == b'\r' => LineEnd::At(feed - 1),
         Some(_) => LineEnd::Invalid,
-        // Beyond the longest line, only its carriage return may have arrived.
+        // There is no line feed yet. The line is too long if anything but a carriage return follows the longest line.
         None => match window.get(CS733_LINE_BYTES_MAX..) {
             None | Some([] | [b'\r']) => LineEnd::NotYet,
             Some(_) => LineEnd::Invalid,
@@ -214,12 +219,12 @@ fn line_end(buffer: &[u8]) -> LineEnd {
     }
 }
 
-/// Whether an incomplete line may become a request. A client of another protocol may never end a line, so it gets an
-/// error at once.
+/// Whether an incomplete line begins with a verb of the protocol, or a part of one. A client of another protocol may
+/// wait for a response without ever ending a line. This check gives it an error at once.
 fn may_begin_a_request(line: &[u8]) -> bool {
     match line.iter().position(|byte| *byte == b' ') {
-        Some(end) => SUBCOMMANDS.contains(&&line[..end]),
-        None => SUBCOMMANDS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
+        Some(end) => VERBS.contains(&&line[..end]),
+        None => VERBS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
     }
 }
 
@@ -245,7 +250,7 @@ fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> First
     }
 }
 
-/// `write` and `cas` continue with `count` bytes of content. `head` parses their other operands.
+/// The first line of a `write` or `cas`, after which `count` bytes of content follow. `head` parses the other operands.
 fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLine {
     match number(count).and_then(|count| usize::try_from(count).ok()) {
         Some(length) if length <= PUT_BYTES_MAX => FirstLine::BeforeContent { head: head(), length },
@@ -259,6 +264,7 @@ fn head(name_field: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head
         Some(digits) => Some(LogIndex(number(digits)?)),
         None => None,
     };
+    // The expiry is in seconds, and 0 means none.
     let ns = number(expiry)?.checked_mul(1_000_000_000)?;
     Some(Head { name: name(name_field)?, version, expiry_ns: (ns > 0).then_some(ns) })
 }
