@@ -1,13 +1,17 @@
 //! The numbers by which the kernel knows `.snapshots` and all that is in it.
 //!
-//! The kernel allows a directory only one name, but `a/.snapshots/s/b` and `a/b/.snapshots/s` are the same inode of the
-//! cluster. So the kernel gets an *alias* instead of the inode's number: a number that also depends on the directory
-//! whose `.snapshots` was entered. It is a hash, so that a listing can show it without a record.
+//! The kernel allows a directory only one name. But each directory has a `.snapshots`, so `a/.snapshots/s/b` and
+//! `a/b/.snapshots/s` are two names of one directory: `a/b` in the snapshot `s`. Therefore the kernel gets an *alias*
+//! instead of the inode's number: a number that also depends on the directory whose `.snapshots` was entered.
+//!
+//! The alias is a hash of these two inodes. So a listing can show the aliases of its entries, and the mount need not
+//! remember them until the kernel looks one up.
 
 use keelfs_fs::Ino;
 pub use keelfs_fs::SNAPSHOTS_NAME as SNAPSHOTS;
 
-/// Aliases have the numbers from here to the [placeholders](crate::callers::replay), which begin at twice this number.
+/// The smallest alias, and also how many aliases there are. The numbers from twice this one on are for the
+/// [made-up inodes](crate::callers::replay) of the mount option `notify`.
 const FIRST: u64 = 1 << 61;
 
 /// An inode of a snapshot, or `.snapshots` itself, and how it was reached.
@@ -37,5 +41,5 @@ impl Alias {
 }
 
 pub fn is_alias(number: Ino) -> bool {
-    number.0 / FIRST == 1
+    (FIRST..2 * FIRST).contains(&number.0)
 }

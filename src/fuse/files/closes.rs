@@ -1,8 +1,11 @@
 //! Tells the cluster which files were closed after a change, so that watchers know when a file is complete.
 //!
-//! Each report is an entry in the log, and the close does not wait for it. Only a rename of the file does. The first
-//! closes are reported at once, so that they keep their order among the other events. If there are many, as during
-//! `cp -r`, they are collected, and ten entries a second report all of them.
+//! Each report is an entry in the log, so their rate is limited. The first closes after a quiet time are reported at
+//! once, so that they keep their order among the other events. If there are many, as during `cp -r`, they are
+//! collected, and ten entries a second report all of them.
+//!
+//! A `close` does not wait for its report. But a later rename of the file does, so that watchers get the two events in
+//! the order in which they happened.
 
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
@@ -18,7 +21,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The average time between two reports.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How far the reports may run ahead of that rate. This permits a burst after a quiet time.
+/// Reports are sent at once until they are this far ahead of one report per [`INTERVAL`]. This permits a burst of 30
+/// reports after a quiet time.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
 /// How long a rename waits for the report of its file.
 const RENAME_DELAY_MAX: Duration = Duration::from_millis(500);
@@ -33,11 +37,13 @@ pub struct Closes {
     shared: Arc<ReportState>,
 }
 
+/// What the reporting task shares with the mount's requests.
 #[derive(Default)]
 struct ReportState {
-    /// The closed files whose report has not ended. Each was changed by an entry of the log, which bounds their number.
+    /// The closed files whose report has not ended. The list needs no limit: a file gets here only after a change, so
+    /// the list grows no faster than the cluster accepts changes.
     unreported: watch::Sender<Vec<Ino>>,
-    /// A rename waits for a report.
+    /// Notified when a rename waits for a report.
     urgent: Notify,
     /// The cluster has refused the last report as unsupported.
     is_unsupported: AtomicBool,
@@ -51,13 +57,15 @@ impl Closes {
         Closes { closed, shared }
     }
 
+    /// Report in the background that this file was closed after a change.
     pub fn add(&self, ino: Ino) {
         self.shared.unreported.send_modify(|all| all.push(ino));
         // An error means that the process is ending.
         let _ = self.closed.send(ino);
     }
 
-    /// Report the close of a file before its rename. Otherwise watchers would be told twice of its new name.
+    /// Before a rename of this file, wait a short time until its close is reported. If the report came after the
+    /// rename, watchers would get two events for the new name, and might process the file twice.
     pub async fn before_rename(&self, ino: Ino) {
         let mut unreported = self.shared.unreported.subscribe();
         if unreported.borrow().contains(&ino) {
@@ -69,22 +77,25 @@ impl Closes {
 
 /// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
-    // When the reports so far would have been sent at the average rate.
+    // When the reports so far would have been sent, at one per `INTERVAL`. A report may go `AHEAD_MAX` before that
+    // time.
     let mut due = Instant::now();
     while let Some(first) = closed.recv().await {
+        // After a refusal, the pause also uses up the allowance for a burst, so that this report really waits.
         let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
         let pause = if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
         due = due.max(Instant::now()) + pause;
 
-        // If the reports are too far ahead, wait. A rename ends the wait.
+        // If this report is too far ahead, wait. A rename that needs a report ends the wait.
         if due > Instant::now() + AHEAD_MAX {
             let is_urgent = timeout_at(due - AHEAD_MAX, shared.urgent.notified()).await.is_ok();
             if is_urgent {
-                // Permit a new burst, because more renames will follow.
+                // A program that renames its files probably does so again. Permit a new burst for its next closes.
                 due = Instant::now();
             }
         }
 
+        // Report this close together with all that have arrived meanwhile.
         let more = std::iter::from_fn(|| closed.try_recv().ok());
         let distinct: BTreeSet<Ino> = more.chain([first]).collect();
         let sorted = Vec::from_iter(distinct);
@@ -95,7 +106,7 @@ async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Re
     }
 }
 
-/// Send one report. `inodes` must be sorted.
+/// Send one report, and then take its files off the list `unreported`, even after a failure. `inodes` must be sorted.
 async fn report_batch(proxy: Proxy, inodes: Vec<Ino>, deadline: Instant, shared: Arc<ReportState>) {
     let command = Command::Closed { inodes: inodes.clone() };
     let reported = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;

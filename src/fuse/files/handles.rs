@@ -1,15 +1,19 @@
 //! What the kernel of one mount refers to: the inodes that it knows, and the open files and directories.
 //!
-//! These references need no log entries. The proxy only counts them, so that its session can answer when the cluster
-//! asks whether an inode that has lost its last name is still in use. An open must be counted before the inode is read,
-//! and a session must exist, because the cluster asks only sessions.
+//! An inode that has lost its last name, an orphan, must stay while a program uses it. But an `open` writes no log
+//! entry. So this file tells the proxy which inodes are *in use*, and the cluster asks the proxy's session about each
+//! orphan. Once the session has answered that it does not use an orphan, the cluster may delete it, so no new use may
+//! begin. Callers must therefore have a session, and must count an open before they read the inode.
 //!
-//! The kernel knows an inode from the reply that returns it until it sends `forget`. In between, the inode may be in
-//! use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind mount. But the kernel
-//! also knows inodes that it has merely cached, and keeps them until it needs the memory. So the mount asks the kernel
-//! to forget unused inodes ([`forget`](crate::operations::forget)). Kernels before Linux 6.18 do not support
-//! that, and forget by themselves only inodes whose last name was removed through this mount. There, only such inodes
-//! count as in use without being open.
+//! An inode can be in use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind
+//! mount. The mount sees no such use. It only sees that the kernel *knows* the inode: from a reply that returns the
+//! inode, which counts as a *lookup*, until the kernel sends `forget`. But the kernel also knows inodes that it has
+//! merely cached, until it needs the memory. To count those as in use would keep deleted files for a long time. So:
+//!
+//! * Since Linux 6.18, the mount [asks the kernel](crate::operations::forget) to forget unused inodes. Every inode that
+//!   the kernel knows counts as in use.
+//! * Older kernels promptly forget an unused inode only if its last name was removed through this mount. Only such an
+//!   inode counts as in use without being open.
 
 use super::alias::{Alias, is_alias};
 use super::overlay::Overlay;
@@ -27,16 +31,17 @@ use tokio::sync::Notify;
 /// Counts the kernel's references to each inode.
 pub struct Handles {
     proxy: Proxy,
-    /// Notified of the last close of an inode.
+    /// Remembers recent writes to mapped files. It is told of the last close of an inode.
     overlay: Arc<Overlay>,
-    /// Notified when the kernel has forgotten an inode.
+    /// Records what the kernel caches of each inode. It is told when the kernel has forgotten an inode.
     inodes: Arc<KernelInodes>,
     /// The number of the next handle.
     next: AtomicU64,
     references: Mutex<HashMap<Ino, References>>,
     /// The kernel forgets unused inodes on request.
     forgets_on_request: AtomicBool,
-    /// The kernel should not know more inodes than this, and no more names are recorded.
+    /// Each known inode takes memory of the mount, so the kernel should not know more than this. The same number limits
+    /// the entries of `names`.
     known_max: usize,
     /// Notified when the kernel knows more than `known_max` inodes.
     crowded: Notify,
@@ -45,28 +50,30 @@ pub struct Handles {
     cursors: Mutex<HashMap<u64, Cursor>>,
 }
 
-/// The current listing of an open directory.
+/// How far an open directory has been listed. The mount fetches a listing in pages. A *cookie* is the number that marks
+/// the position of an entry in its directory.
 #[derive(Clone)]
 pub struct Cursor {
-    /// The cookie after which the first page of the last reply begins.
+    /// The first page that the last reply to the kernel has used, as the cookie after which that page begins.
     pub page: u64,
-    /// The cookie at which the listing ends.
+    /// The cookie at which the listing ends. It is fixed when the listing begins, so later entries are left out.
     pub end: u64,
-    /// Locked while a page is read ahead.
+    /// Locked while the next page is read ahead, so that the next request waits for that page.
     pub ahead: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the
-/// memory.
+/// Limit of [`ReturnedNames`] for one directory. If a removed directory had more, the mount cannot make the kernel drop
+/// all of them, and the kernel may keep the directory until it needs the memory.
 const NAMES_MAX: usize = 10_000;
 /// The kernel may know one inode for so many bytes of the mount option `memory`.
 const BYTES_PER_INODE: u64 = 2048;
 
-/// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the
-/// directory.
+/// The names that the kernel has looked up, whether they exist or not. The kernel does not forget a directory while it
+/// caches a name in it. So to get rid of a removed directory, the mount must first tell the kernel to drop these names.
 #[derive(Default)]
 struct ReturnedNames {
     by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
+    /// The number of names in all directories.
     count: usize,
 }
 
@@ -82,17 +89,20 @@ struct References {
     is_removed_here: bool,
     /// It was created without a name and has not got one yet.
     is_nameless: bool,
-    /// It was changed through a handle, and no writable handle was closed since.
+    /// It was changed through a handle, and no writable handle was closed since. The next such close is reported to
+    /// watchers.
     is_written: bool,
     /// The proxy counts it as in use.
     is_counted: bool,
-    /// What the number stands for, if it is in `.snapshots`.
+    /// An inode in `.snapshots` is known to the kernel by another number, its alias. This is what that number stands
+    /// for.
     alias: Option<Alias>,
     privilege_setter: Option<PrivilegeSetter>,
 }
 
-/// The caller that has just given an inode a mode or capabilities, perhaps in a
-/// [copy-up](crate::operations::privileges).
+/// The thread that has just set the mode or the capabilities of an inode, which make up its *privileges*. If that
+/// thread changes the inode's attributes next, it is overlayfs [copying a file](crate::operations::privileges) to its
+/// upper layer, and the change must not drop the privileges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrivilegeSetter {
     pub tid: u32,
@@ -138,36 +148,38 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.opens > 0)
     }
 
+    /// Whether a process runs the file as its program.
     pub fn is_running(&self, ino: Ino) -> bool {
         self.references.lock().get(&ino).is_some_and(|refs| refs.runs > 0)
     }
 
-    /// The kernel has opened the file with these flags, which tell whether it runs the file as a program.
+    /// The kernel has opened the file with these flags. Count the open as a run if the flags say that it is for `exec`.
     pub fn begin_run(&self, ino: Ino, flags: i32) {
         if flags & OPENS_TO_EXECUTE != 0 {
             self.change(ino, |refs| refs.runs = refs.runs.saturating_add(1));
         }
     }
 
-    /// The kernel has released a handle that it had opened with these flags.
+    /// Undo [`Handles::begin_run`], when the kernel releases a handle that it had opened with these flags.
     pub fn end_run(&self, ino: Ino, flags: i32) {
         if flags & OPENS_TO_EXECUTE != 0 {
             self.change(ino, |refs| refs.runs = refs.runs.saturating_sub(1));
         }
     }
 
-    /// Whether the kernel knows the inode. It never forgets one that is watched.
+    /// Whether the kernel knows the inode. It always knows an inode that a program watches with inotify.
     pub fn is_known(&self, ino: Ino) -> bool {
         self.references.lock().contains_key(&ino)
     }
 
+    /// Record a change of the file, if it is open.
     pub fn note_written(&self, ino: Ino) {
         if let Some(refs) = self.references.lock().get_mut(&ino) {
             refs.is_written = refs.opens > 0;
         }
     }
 
-    /// Whether the file was written since the last call.
+    /// Whether [`Handles::note_written`] has recorded a change. This clears the record.
     pub fn take_written(&self, ino: Ino) -> bool {
         let mut all = self.references.lock();
         let Some(refs) = all.get_mut(&ino) else { return false };
@@ -197,6 +209,7 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_nameless)
     }
 
+    /// A file that was created without a name has got one. That also ends a copy by overlayfs.
     pub fn set_named(&self, ino: Ino) {
         self.change(ino, |refs| refs.is_nameless = false);
         self.replace_privilege_setter(ino, None);
@@ -220,6 +233,7 @@ impl Handles {
     /// number, which is a hash.
     pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
         let lookup = self.count_lookup(alias.number())?;
+        // The first lookup records what the number stands for. Later ones must mean the same.
         let known = *self.references.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
         (known == alias).then_some(lookup)
     }
@@ -232,7 +246,7 @@ impl Handles {
         self.references.lock().get(&number)?.alias
     }
 
-    /// The kernel has forgotten this many replies.
+    /// The kernel has sent `forget` for this many of the inode's lookups.
     pub fn forget(&self, ino: Ino, lookups: u64) {
         self.change(ino, |refs| refs.lookups = refs.lookups.saturating_sub(lookups));
     }
@@ -251,7 +265,7 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
     }
 
-    /// Record a name in this directory that is about to be returned to the kernel.
+    /// Record in [`ReturnedNames`] that the kernel looks up this name in this directory, unless a limit is reached.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
         let ReturnedNames { by_directory, count } = &mut *self.names.lock();
         let names = by_directory.entry(directory).or_default();
@@ -286,15 +300,16 @@ impl Handles {
 
     /// Change the references to an inode, and tell the other parts of the mount what follows from that.
     ///
-    /// `false`: the change would make the inode count as in use, but the session has already reported that it does not
-    /// use it. Then nothing has changed.
+    /// Returns `false` if the change would begin to use an orphan that the session has already reported as unused. Then
+    /// nothing has changed.
     fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> bool {
         let mut all = self.references.lock();
         let before = all.get(&ino).copied().unwrap_or_default();
         let mut refs = before;
         change(&mut refs);
 
-        // Lookups count as a use only if the kernel will forget the inode once it is unused.
+        // Tell the proxy if the use begins or ends. Lookups count as a use only if the kernel will forget the inode
+        // once it is unused.
         let is_used_by_lookup = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
         refs.is_counted = refs.opens > 0 || is_used_by_lookup;
         if refs.is_counted && !before.is_counted {
@@ -307,10 +322,11 @@ impl Handles {
         }
 
         if before.opens > 0 && refs.opens == 0 {
-            // Under the lock, so that it comes before the next open.
+            // `references` is still locked, so the overlay hears of this close before the file can be opened again.
             self.overlay.closed(ino);
         }
 
+        // Store the references, or drop all records of an inode that the kernel no longer knows.
         if refs.opens > 0 || refs.lookups > 0 {
             let is_new = all.insert(ino, refs).is_none();
             if is_new && all.len() > self.known_max && self.forgets_on_request() {
@@ -351,6 +367,7 @@ impl Handles {
 
 /// A counted open that has not been returned to the kernel yet.
 pub struct OpenGuard {
+    /// `None` once the open has become a handle, so that the drop does nothing.
     handles: Option<Arc<Handles>>,
     ino: Ino,
 }
@@ -360,6 +377,7 @@ impl OpenGuard {
     pub fn into_handle(mut self) -> FileHandle {
         match self.handles.take() {
             Some(handles) => FileHandle(handles.next.fetch_add(1, Ordering::Relaxed)),
+            // Not reached: only this method and the drop take `handles`.
             None => FileHandle(0),
         }
     }
@@ -375,6 +393,7 @@ impl Drop for OpenGuard {
 
 /// A counted lookup whose reply has not been sent yet.
 pub struct LookupGuard {
+    /// `None` once the reply is sent, so that the drop does nothing.
     handles: Option<Arc<Handles>>,
     ino: Ino,
 }

@@ -33,10 +33,11 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
-/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a proxy may have in
-/// flight, so that other requests can proceed.
+/// When programs have changed pages through a mapping, the kernel *writes back* these pages to the mount. This limits
+/// the bytes of such writes in flight. It is half of what a proxy may have in flight, so other requests can proceed.
 const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 
+/// The records of one mount, one for each module above.
 pub struct Files {
     handles: Arc<Handles>,
     overlay: Arc<Overlay>,
@@ -86,12 +87,14 @@ impl Files {
         &self.staged
     }
 
-    /// Wait until so many more bytes of mapped pages may be written back.
+    /// Wait until a write-back of this many bytes fits into [`WRITE_BACK_BYTES_MAX`]. Keep the permit until it has
+    /// ended.
     pub async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
         self.write_back_bytes.acquire_many(bytes).await
     }
 }
 
+/// The size of a memory page on this machine.
 pub fn page_bytes() -> usize {
     // SAFETY: the call takes only a number.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }

@@ -4,27 +4,30 @@
 //! later writes the whole page back, perhaps with the old byte 100. So the mount remembers recent writes, and lays them
 //! over such a page.
 //!
-//! Files are open for direct IO, so the kernel writes around its page cache (`fuse_direct_io` in fs/fuse/file.c): it
-//! cleans and drops the cached pages of the range, sends the write, and drops the pages again. If a mapping dirties a
-//! page in between, the kernel writes back the whole page, with bytes that are older than the write. Such a request
-//! looks like any other write-back. So:
+//! Files are open for direct IO, so `write(2)` bypasses the page cache (`fuse_direct_io` in fs/fuse/file.c): the kernel
+//! writes back and drops the cached pages of the range, sends the write, and drops the pages again. If a mapping reads
+//! and dirties a page in between, the kernel later sends the whole page as a *write-back*, with bytes that are older
+//! than the write. The mount cannot tell that request from any other write-back. So it follows two rules:
 //!
-//! * A write and a page that overlap are sent one after the other, in the order of arrival. They are never in flight
-//!   together.
-//! * Each read into a page returns the version of the file. Until the kernel has read the page again after a write, the
-//!   page is older than the write. So if the page is written back, the overlapping bytes of the write replace those of
-//!   the page.
+//! * A write and a write-back that overlap are sent to the cluster one after the other, in the order of arrival. They
+//!   are never in flight together.
+//! * The mount sees each *page read*, with which the kernel fills its page cache, and which version of the file it
+//!   returns. Until a page read has returned a version that includes a write, the page counts as older than that write.
+//!   If such a page is written back, the bytes of the write replace the overlapping bytes of the page.
 //!
 //! The offset of an append is known only after it has completed. Until then it counts as overlapping every page of the
 //! file.
 //!
 //! A second case concerns the end of the file. The kernel zeroes the part of a page after the end when it writes the
 //! page back, and when it learns a new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c,
-//! `fuse_change_attributes_i` in fs/fuse/inode.c). If its file size is outdated at that moment, it zeroes bytes of an
-//! append that the page has already read. The mount recognizes such a page: it ends in zeros, which begin where a
-//! remembered write extended the file. That write and the following ones then replace the zeros, unless a page read
-//! since then returned other bytes there. Cost: if a program stores exactly these zeros through a mapping within
-//! seconds, they may be lost.
+//! `fuse_change_attributes_i` in fs/fuse/inode.c). Its file size may be outdated at that moment. For example, an append
+//! has grown the file from 5 to 8 bytes, and the page has read all 8. The kernel still believes in 5, zeroes the last
+//! three, and writes the page back.
+//!
+//! The mount recognizes such a page: it ends in zeros, which begin where a remembered write extended the file. The
+//! remembered writes then replace the zeros, except where a later page read has shown that the file has other bytes by
+//! now. Cost: if a program itself stores exactly these zeros through a mapping, within seconds of the append, they may
+//! be lost.
 //!
 //! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
 //! the file since it was opened here, which is rare.
@@ -46,11 +49,12 @@ use tokio::sync::Notify;
 /// Limit of the remembered writes of one mount, in bytes. Each write counts with its data and [`WRITE_OVERHEAD_BYTES`].
 const REMEMBERED_BYTES_MAX: usize = 16 << 20;
 const WRITE_OVERHEAD_BYTES: usize = 256;
-/// How long a write is remembered after its reply. The kernel drops the pages as soon as it processes the reply, but
-/// that may be delayed. While a page of the file is being read, the write is remembered longer.
+/// How long a write is remembered after its reply. The kernel drops the outdated pages as soon as it processes the
+/// reply, but that may be delayed. While a page of the file is being read, the write is remembered longer.
 const REMEMBERED_TIME: Duration = Duration::from_secs(5);
-/// If the file ended in zeros, the zeroed part of a page seems to begin before the former end of the file. This is how
-/// many bytes before are accepted.
+/// The zeros that the kernel puts into a page begin at a former end of the file. If the file's own last bytes were
+/// zeros too, the run of zeros begins earlier. A former end is accepted within this many bytes after the start of the
+/// run.
 const ZEROS_BEFORE_END_MAX: u64 = 64;
 
 /// The writes and write-backs of one mount that are in flight, and the recently completed writes.
@@ -64,12 +68,14 @@ pub struct Overlay {
 #[derive(Default)]
 struct OverlayState {
     inodes: HashMap<Ino, InodeWrites>,
-    /// The remembered writes, oldest first. Some of them may have been forgotten since.
+    /// The remembered writes of all inodes, oldest first. An item stays here if its write is forgotten early, as at a
+    /// close.
     remembered: VecDeque<Remembered>,
     /// The memory of all remembered writes.
     bytes: usize,
     /// The id of the next write. Ids rise in the order of arrival.
     next: u64,
+    /// The task [`Overlay::sweep`] is running.
     is_sweeping: bool,
 }
 
@@ -80,7 +86,7 @@ struct Remembered {
     id: u64,
 }
 
-/// The record of one inode. It exists only while it has any content.
+/// The record of one inode. It is removed when all its fields are empty or false.
 #[derive(Default)]
 struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
@@ -115,11 +121,12 @@ struct Completed {
     version: LogIndex,
     offset: u64,
     data: Bytes,
-    /// It ended at the end of the file. So before the write, the file may have ended at `offset`.
+    /// The write reached to the end of the file. So it may have been an append to a file that ended at `offset`.
     is_at_end: bool,
-    /// The parts of the write that cached pages may not contain yet, in order.
+    /// The parts of the write that no page read has returned yet, in order. They replace the bytes of any write-back.
     unread: Vec<Range<u64>>,
-    /// The parts of the write that have not been cleared or replaced since, in order.
+    /// The parts of the write that the file still has, as far as the mount knows, in order. They replace only bytes
+    /// that the kernel has zeroed.
     current: Vec<Range<u64>>,
 }
 
@@ -128,11 +135,12 @@ impl Overlay {
         Overlay { page_bytes: page_bytes as u64, state: Mutex::default(), ended: Notify::new() }
     }
 
+    /// Whether the kernel may have cached pages of the file since it was opened.
     pub fn has_pages(&self, ino: Ino) -> bool {
         self.state.lock().inodes.get(&ino).is_some_and(|inode| inode.has_pages)
     }
 
-    /// A write has arrived; `None` means an append. Must be called in the order of arrival.
+    /// A write has arrived from the kernel. `range` is `None` for an append. Must be called in the order of arrival.
     pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> PendingWrite {
         self.arrived(ino, WriteKind::Write, range)
     }
@@ -173,7 +181,8 @@ impl Overlay {
         }
     }
 
-    /// This range became a hole or was truncated in this version. Older writes there must not return.
+    /// The change with this version has truncated this range, or made a hole of it. Forget older writes there, so that
+    /// no write-back restores their bytes.
     pub fn cleared(&self, ino: Ino, range: Range<u64>, version: LogIndex) {
         let mut state = self.state.lock();
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
@@ -184,8 +193,8 @@ impl Overlay {
         state.forget_replaced(ino);
     }
 
-    /// The last handle was closed. A mapping keeps its handle open, so no page is dirty, and the next open drops the
-    /// clean ones.
+    /// The last handle was closed, so forget the file's writes. No outdated page can be written back any more: a
+    /// mapping would have kept its handle open, so no page is dirty, and the next open drops the clean pages.
     pub fn closed(&self, ino: Ino) {
         let mut state = self.state.lock();
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
@@ -217,8 +226,8 @@ pub struct PendingWrite {
 }
 
 impl PendingWrite {
-    /// Wait until it may be sent: until every earlier request that overlaps it and is of the other kind has ended.
-    /// Requests wait only for earlier ones, so there is no deadlock.
+    /// Wait until this request may be sent. A write waits for the earlier write-backs that overlap it, and a write-back
+    /// for such writes. Requests wait only for earlier ones, so there is no deadlock.
     pub async fn wait_in_queue(&self) {
         loop {
             let ended = self.overlay.ended.notified();
@@ -229,6 +238,7 @@ impl PendingWrite {
         }
     }
 
+    /// Whether no earlier request blocks this one.
     fn is_first(&self) -> bool {
         let state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get(&self.ino) else { return true };
@@ -236,8 +246,8 @@ impl PendingWrite {
         !inode.in_flight.iter().any(|other| other.blocks(own))
     }
 
-    /// Replace the parts of written-back pages that are older than completed writes. Must be called after
-    /// [`PendingWrite::wait_in_queue`].
+    /// The bytes to send for a write-back of these pages: where the pages lack bytes of remembered writes, those bytes
+    /// are put in. Must be called after [`PendingWrite::wait_in_queue`].
     pub fn with_newer_writes(&self, offset: u64, pages: Bytes) -> Bytes {
         let state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get(&self.ino) else { return pages };
@@ -260,8 +270,8 @@ impl PendingWrite {
         pages.freeze()
     }
 
-    /// The write has completed at this offset, in this version, in which the file has this size. Must be called before
-    /// the reply is sent, and within a runtime.
+    /// Remember that the write has put `data` at `offset`. `version` and `size` are those of the file after the write.
+    /// Must be called before the kernel gets the reply, and within a tokio runtime.
     pub fn completed(self, offset: u64, version: LogIndex, size: u64, data: Bytes) {
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
@@ -275,6 +285,7 @@ impl PendingWrite {
         let current = Vec::from([range]);
         let write = Completed { id: self.id, version, offset, data, is_at_end, unread, current };
         let bytes = write.bytes();
+        // Writes may complete in another order than the cluster has applied them, so sort them by version.
         let position = inode.completed.partition_point(|other| other.version < version);
         inode.completed.insert(position, write);
         state.bytes += bytes;
@@ -309,8 +320,8 @@ pub struct PageRead {
 }
 
 impl PageRead {
-    /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the
-    /// pages contain all writes up to this version.
+    /// The kernel has asked for `length` bytes, and gets `bytes` from this version of the file. If these are fewer, the
+    /// file ends there. The pages now contain all writes up to this version.
     pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
         let page_bytes = self.overlay.page_bytes;
         // The kernel caches only pages that were read completely.
@@ -322,7 +333,7 @@ impl PageRead {
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version <= version) {
             cut(&mut write.unread, &pages);
-            write.compare(&pages, self.offset, bytes);
+            write.cut_if_replaced(&pages, self.offset, bytes);
         }
         state.forget_replaced(self.ino);
     }
@@ -343,8 +354,8 @@ impl Drop for PageRead {
 }
 
 impl InodeWrites {
-    /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end
-    /// of the file on.
+    /// The ranges of these pages that the kernel may have zeroed because of an outdated file size. Each reaches from a
+    /// former end of the file to the end of a page. `offset` is that of the first page in the file.
     fn zeroed(&self, offset: u64, pages: &[u8], page_bytes: u64) -> Vec<Range<u64>> {
         let numbered = pages.chunks(page_bytes as usize).enumerate();
         numbered.filter_map(|(number, page)| self.zeroed_in_page(offset + number as u64 * page_bytes, page)).collect()
@@ -373,6 +384,7 @@ impl InFlight {
     fn blocks(&self, later: &InFlight) -> bool {
         let overlap = match (&self.range, &later.range) {
             (Some(one), Some(other)) => !intersection(one, other).is_empty(),
+            // An append, whose offset is unknown, may overlap anything.
             _ => true,
         };
         self.id < later.id && self.kind != later.kind && overlap
@@ -380,14 +392,14 @@ impl InFlight {
 }
 
 impl Completed {
-    /// The memory that it uses. Any part of the data keeps the whole buffer.
+    /// The memory that the write uses. Its whole buffer stays, however little of it is still needed.
     fn bytes(&self) -> usize {
         self.data.len() + WRITE_OVERHEAD_BYTES
     }
 
-    /// Compare the write with a page read, which has filled these `pages` and returned `bytes` from `offset` on. If
-    /// they differ, the write has been replaced or cleared since, perhaps by another mount.
-    fn compare(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
+    /// A page read has filled the range `pages`, and returned `bytes` from `offset` on. If these bytes differ from the
+    /// write, it has been overwritten or cleared since, perhaps by another mount. Then that range is no longer current.
+    fn cut_if_replaced(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
         let overlap = intersection(&(self.offset..self.offset + self.data.len() as u64), pages);
         if overlap.is_empty() {
             return;
@@ -398,8 +410,8 @@ impl Completed {
         }
     }
 
-    /// The offsets and bytes of the write that pages of this range lack: those that the pages have not read, and those
-    /// that the kernel may have zeroed.
+    /// The parts of this write that a write-back of `range` lacks, each as its offset in the file and its bytes. These
+    /// are the parts that no page read has returned, and the current parts within the `zeroed` ranges.
     fn newer_parts(&self, range: &Range<u64>, zeroed: &[Range<u64>]) -> impl Iterator<Item = (u64, &[u8])> {
         let unread = self.unread.iter().map(|part| intersection(part, range));
         let lost = self.current.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));
@@ -431,7 +443,8 @@ impl OverlayState {
             }
             self.remembered.pop_front();
             match self.inodes.get(&ino) {
-                // The pages that are being read may be older than the write.
+                // A page read in flight may still return bytes from before the write. So keep the write for another
+                // round.
                 Some(inode) if !inode.page_reads.is_empty() && !is_over_limit => {
                     self.remembered.push_back(Remembered { since: now, ino, id });
                 }
@@ -447,7 +460,7 @@ impl OverlayState {
         self.remove_idle(ino);
     }
 
-    /// Forget the writes of which every part has been read and replaced.
+    /// Forget the writes that no write-back can need any more, because no part of them is unread or current.
     fn forget_replaced(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
         let is_replaced = |write: &mut Completed| write.unread.is_empty() && write.current.is_empty();

@@ -1,22 +1,27 @@
-//! Programs such as `git status` and `make` look up many names of a directory without listing it. One page of the
-//! listing answers hundreds of these lookups, so the mount reads it ahead.
+//! Decides when the mount reads the listing of a directory ahead.
 //!
-//! A full page takes about as long as [`MISSES_PER_PAGE`] lookups. So reading ahead in vain at most doubles the time of
-//! many lookups.
+//! Programs such as `git status` and `make` look up many names of a directory without listing it. Each lookup that
+//! misses the cache is a round trip to a node. One *page* of the listing, which is one query, answers hundreds of these
+//! lookups. So after a few misses the mount reads a page, and after some more misses the next one.
+//!
+//! Reading a full page takes about as long as [`MISSES_PER_PAGE`] lookups. So even if no page is ever used, a long
+//! series of lookups takes at most twice as long.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::Ino;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// How many lookups must miss the cache before the first page is read, and before each later page.
+/// How many lookups must miss the cache before the first page is read.
 const MISSES_FIRST: u32 = 2;
+/// How many further lookups must miss it before each later page.
 const MISSES_PER_PAGE: u32 = 8;
 /// A directory without a miss for this time is read ahead from its beginning again.
 const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Prefetch {
+    /// An entry expires [`REMEMBERED_TIME`] after it was last inserted.
     directories: Mutex<Expiring<Ino, ReadAhead>>,
 }
 
@@ -24,12 +29,14 @@ pub struct Prefetch {
 struct ReadAhead {
     /// After so many further misses, the next page is read.
     misses_left: u32,
-    /// The cookie after which the next page begins. `None`: a page is being read, or the last one was.
+    /// The next page begins after this *cookie*, the number that marks an entry's position; 0 is before the first
+    /// entry. `None`: no page is due, because one is being read, or the listing has ended.
     next: Option<u64>,
 }
 
 impl Prefetch {
-    /// A name in this directory was not in the cache. Returns the cookie after which a page should be read now.
+    /// Count a lookup in this directory that has missed the cache. If the caller should read a page now, this returns
+    /// the cookie after which the page begins.
     pub fn missed(&self, directory: Ino) -> Option<u64> {
         let mut directories = self.directories.lock();
         let mut ahead =
@@ -40,7 +47,8 @@ impl Prefetch {
         due
     }
 
-    /// A page was read, and the directory may have more entries after this cookie.
+    /// The caller has read a page that ends at the cookie `after`, and the directory may have more entries. Without
+    /// this call, no further page becomes due.
     pub fn continues(&self, directory: Ino, after: u64) {
         let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: Some(after) };
         self.directories.lock().insert(directory, ahead, Instant::now() + REMEMBERED_TIME);

@@ -6,8 +6,8 @@
 //! Decision: the parts stay in the memory of the mount. So a program needs no file beside the one that it changes, and
 //! leaves nothing behind if it is killed.
 //!
-//! A content may be dropped at any time: if its program is silent, or the memory is used up. The program then gets
-//! `EBUSY`, and starts again as after any other conflict.
+//! The mount drops an unfinished content if its program has been silent for 30 s, or if a new part does not fit into
+//! the memory. The program then gets `EBUSY`, and starts again as after any other conflict.
 
 use bytes::Bytes;
 use fuser::Errno;
@@ -23,8 +23,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// How long a content is kept after its latest part.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
-/// Identifies a content. The kernel does not say through which descriptor an attribute is set, so the program chooses
-/// an id.
+/// Identifies a content. Several programs of one user may stage contents for one file, and the kernel does not say
+/// through which descriptor an attribute is set. So each program chooses an id, and passes it with every part.
 #[derive(PartialEq, Eq, Hash)]
 pub struct ContentKey {
     pub ino: Ino,
@@ -32,9 +32,12 @@ pub struct ContentKey {
     pub id: Vec<u8>,
 }
 
+/// The parts that a program has passed so far.
 struct Content {
     bytes: Vec<u8>,
+    /// When the latest part arrived.
     last_part: Instant,
+    /// This content's share of [`Staged::memory`], which is returned when the content is dropped.
     memory: OwnedSemaphorePermit,
 }
 
@@ -51,6 +54,7 @@ impl Default for Staged {
 }
 
 impl Staged {
+    /// Create the store, with a task that drops idle contents for as long as the store exists.
     pub fn start(runtime: &Handle) -> Arc<Staged> {
         let staged = Arc::<Staged>::default();
         let weak = Arc::downgrade(&staged);
@@ -64,17 +68,19 @@ impl Staged {
         staged
     }
 
-    /// Add a part at the end of a content. The offset 0 begins a new content. An error drops the content.
+    /// Add a part to a content. `offset` must be the length of the content so far, or 0 to begin a new content. An
+    /// error drops the content.
     pub fn add(&self, key: ContentKey, offset: u64, part: &[u8]) -> Result<(), Errno> {
         let now = Instant::now();
         let earlier = self.contents.lock().remove(&key);
         let mut content = if offset == 0 {
-            // Return the memory of an abandoned content first.
+            // An earlier content with this key is abandoned. Drop it first, so that its memory is available below.
             drop(earlier);
-            // Reserve memory for the id, which may be as long as an attribute. This also limits the number of contents.
+            // The key's id takes memory too, at most that of an attribute. Reserving this much for each content also
+            // limits their number.
             Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? }
         } else {
-            of_length(earlier, offset)?
+            expect_length(earlier, offset)?
         };
         if content.bytes.len() + part.len() > STAGED_CONTENT_BYTES_MAX {
             return Err(Errno::EFBIG);
@@ -86,9 +92,10 @@ impl Staged {
         Ok(())
     }
 
-    /// Remove a content, which must have this length. Its memory counts until the permit is dropped.
+    /// Remove a content for its swap. It must have this length. Its bytes count against the limit of memory until the
+    /// returned permit is dropped.
     pub fn take(&self, key: &ContentKey, length: u64) -> Result<(Bytes, OwnedSemaphorePermit), Errno> {
-        let Content { bytes, memory, .. } = of_length(self.contents.lock().remove(key), length)?;
+        let Content { bytes, memory, .. } = expect_length(self.contents.lock().remove(key), length)?;
         Ok((bytes.into(), memory))
     }
 
@@ -105,7 +112,7 @@ impl Staged {
 }
 
 /// Check that a content was not dropped, and has the length that its program expects.
-fn of_length(content: Option<Content>, length: u64) -> Result<Content, Errno> {
+fn expect_length(content: Option<Content>, length: u64) -> Result<Content, Errno> {
     let content = content.ok_or(Errno::EBUSY)?;
     if content.bytes.len() as u64 == length { Ok(content) } else { Err(Errno::EINVAL) }
 }
