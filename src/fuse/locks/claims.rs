@@ -5,40 +5,50 @@
 //! hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the programs of all
 //! other mounts.
 //!
-//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use, so the exclusion also
-//! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the
-//! mount.
+//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use, so it also excludes the
+//! programs on mounts of earlier releases, which send their locks to the cluster as usual.
+//!
+//! Under a claim, the locks of the mount's own programs are not sent to the cluster. The mount keeps them, and decides
+//! their conflicts itself.
 
 use super::indexes::Indexes;
-use super::{ClaimedLocks, LockTable, TableState};
+use super::{Claim, ClaimedLocks, LockTable, TableState};
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 
-/// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
+/// The lock owner that holds a claim. Programs get their owner numbers from the kernel, which scrambles addresses to
+/// make them, and never uses this one.
 pub const CLAIMANT: LockOwner = LockOwner::Posix(u64::MAX);
 /// The range of a claim.
 pub const CLAIMED: LockRange = LockRange { start: 0, end: i64::MAX as u64 };
 pub const CLAIM_MODE: LockMode = LockMode::Exclusive;
 
 impl LockTable {
-    /// Whether this mount must claim the inode before this owner may lock it. The answer stays the same while a
-    /// request is counted or a lock is held, even if the file is renamed. A lock must be released where it is kept: in
-    /// the mount or in the cluster.
+    /// Whether this mount must claim the inode before this owner may lock it.
+    ///
+    /// The answer decides whether the lock is kept in the mount or in the cluster, and the unlock must go to the same
+    /// place. So the answer stays the same while any `fcntl` lock on the inode is requested or held, even if the file
+    /// is renamed meanwhile.
     pub fn needs_claim(&self, ino: Ino, owner: LockOwner) -> bool {
         self.state.lock().needs_claim(ino, owner, &self.indexes)
     }
 
     /// The session in which this mount is known to have claimed the inode.
     pub fn claim_session(&self, ino: Ino) -> Option<SessionId> {
-        self.state.lock().claims.get(&ino).copied().flatten()
+        match self.state.lock().claims.get(&ino)? {
+            Claim::GrantedIn(session) => Some(*session),
+            Claim::Unknown => None,
+        }
     }
 
-    /// Record a claim that was made for a counted request. `None`: its outcome is unknown.
+    /// Record that the cluster has granted the claim in this session. With `None`, the outcome of the claim is unknown.
+    /// The lock request that needs the claim must be pending in this table, or the claim would count as unused.
     pub fn set_claimed(&self, ino: Ino, session: Option<SessionId>) {
-        self.state.lock().claims.insert(ino, session);
+        let claim = session.map_or(Claim::Unknown, Claim::GrantedIn);
+        self.state.lock().claims.insert(ino, claim);
     }
 
-    /// Remove the claim if no program of this mount needs it any more. Returns its owner, whose release counts as in
-    /// progress.
+    /// Remove the record of the claim if no program of this mount needs it any more. Then this returns [`CLAIMANT`].
+    /// The caller must release that owner's lock in the cluster, and call [`LockTable::release_ended`].
     pub fn take_unused_claim(&self, ino: Ino) -> Option<LockOwner> {
         let mut state = self.state.lock();
         let owner = state.take_unused_claim(ino)?;
@@ -46,8 +56,10 @@ impl LockTable {
         Some(owner)
     }
 
-    /// Run `work` on the locks that programs hold on claimed files in this session. The locks of an earlier session
-    /// have ended with its claims.
+    /// Run `work` on the locks that programs hold on claimed files.
+    ///
+    /// These locks end with the session that holds the claims, and later sessions have higher numbers. So a call with a
+    /// newer session discards all locks, and a call with an older session is refused.
     pub fn with_claimed<T>(
         &self,
         session: SessionId,
@@ -60,7 +72,8 @@ impl LockTable {
         if session == claimed.session { work(&mut claimed.locks) } else { Err(Refusal::SessionEnded) }
     }
 
-    /// Release this owner's locks on a claimed file. With the claim itself, the locks of all owners end.
+    /// Release the locks that the mount keeps for this owner on a claimed file. If the owner is [`CLAIMANT`], the claim
+    /// ends, and with it the locks of all owners.
     pub fn release_claimed(&self, ino: Ino, owner: LockOwner) {
         let ClaimedLocks { session, locks } = &mut *self.claimed.lock();
         if owner == CLAIMANT { locks.forget(ino) } else { locks.release_owner(ino, *session, owner) }
@@ -69,13 +82,15 @@ impl LockTable {
 
 impl TableState {
     pub(super) fn needs_claim(&self, ino: Ino, owner: LockOwner, indexes: &Indexes) -> bool {
+        // The databases use only `fcntl` locks on an index.
         if matches!(owner, LockOwner::Flock(_)) {
             return false;
         }
         if self.claims.contains_key(&ino) {
             return true;
         }
-        // Decide as for an earlier `fcntl` request that is still recorded. Only the first one goes by the file's name.
+        // If an earlier `fcntl` request is still recorded, decide as for that request. Only without one does it matter
+        // whether the file's name is that of an index.
         let mut entries = self.entries.get(&ino).into_iter().flatten();
         match entries.find(|entry| matches!(entry.requester.owner, LockOwner::Posix(_))) {
             Some(earlier) => earlier.is_claimed,

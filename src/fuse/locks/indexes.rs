@@ -1,16 +1,19 @@
-//! Recognizes the files that need a [claim](super::claims). Such an *index* is a file that the processes of a database
-//! share as mapped memory, such as `app.db-shm` of SQLite, or `lock.mdb` of LMDB.
+//! Recognizes *indexes*: files that the processes of a database share as mapped memory, such as `app.db-shm` of SQLite,
+//! or `lock.mdb` of LMDB. Mappings are not coherent between mounts. So a mount takes a [claim](super::claims) on such
+//! a file: a lock that keeps the programs of all other mounts from locking it.
 //!
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open. Other programs use names like those of LMDB. So such a file is only a candidate, until
-//! a program locks it as LMDB does.
+//! it does right before an open. Other programs use names like those of LMDB. So such a file is only a *candidate*,
+//! until a program locks it as LMDB does.
 //!
 //! LMDB first tries an exclusive lock on the first byte. If it gets that lock, it builds the index anew. Otherwise it
-//! waits for a shared lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is
-//! another mount, whose machine may end without writing the index.
+//! waits for a shared lock, and then assumes that the former holder has left a valid index (`mdb_env_excl_lock`). But a
+//! holder on another mount has the index in its own machine's memory, and that machine may fail without writing it
+//! back. So if the exclusive lock has failed because of another mount, the wait for the shared lock must fail too.
 //!
-//! Before Linux 6.6, the kernel refuses a shared mapping of a file that is open for direct IO. There SQLite's index
-//! uses the page cache instead. That would not help LMDB, which also maps its data, and writes that data with `pwrite`.
+//! Mounts open files for direct IO, and before Linux 6.6 the kernel refuses a shared mapping of such a file. On these
+//! kernels, the mount opens SQLite's index with the page cache instead. It does not do so for LMDB's index, because
+//! LMDB would fail anyway: it also maps its data file, and writes that file with `pwrite`.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
@@ -32,10 +35,11 @@ const RECENT_MAX: usize = 32_768;
 /// The most recently looked up indexes.
 #[derive(Default)]
 pub struct Indexes {
+    /// The files that count as indexes.
     recognized: Mutex<RecentInodes>,
-    /// Files with a name that LMDB uses.
+    /// Files with a name that LMDB uses. They stay here when they are recognized.
     candidates: Mutex<RecentInodes>,
-    /// By inode and handle: an exclusive lock on an index of LMDB has just failed because of another mount.
+    /// The inodes and handles whose exclusive lock on an index of LMDB has just failed because of another mount.
     lmdb_conflicts: Mutex<Expiring<(Ino, u64), ()>>,
     /// The kernel refuses a shared mapping of a file that is open for direct IO.
     maps_only_cached_files: AtomicBool,
@@ -71,10 +75,12 @@ impl Indexes {
         }
     }
 
+    /// Count this file as an index.
     pub fn recognize(&self, ino: Ino) {
         self.recognized.lock().insert(ino);
     }
 
+    /// Whether this file counts as an index. A candidate does not, until it is recognized.
     pub fn contains(&self, ino: Ino) -> bool {
         self.recognized.lock().contains(ino)
     }
@@ -92,10 +98,12 @@ impl Indexes {
         self.maps_only_cached_files.load(Relaxed) && self.contains(ino) && !self.has_name_of_lmdb(ino)
     }
 
+    /// LMDB's exclusive lock through this handle has failed because of another mount. Remember that until this time.
     pub fn note_lmdb_conflict(&self, ino: Ino, handle: u64, until: Instant) {
         self.lmdb_conflicts.lock().insert((ino, handle), (), until);
     }
 
+    /// Whether such a conflict is recorded for this handle. This removes the record.
     pub fn take_lmdb_conflict(&self, ino: Ino, handle: u64) -> bool {
         self.lmdb_conflicts.lock().remove(&(ino, handle)).is_some()
     }

@@ -5,11 +5,15 @@
 //! sends the release. [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the
 //! records.
 //!
+//! An *owner* is the number by which the kernel says whose lock it is: that of a process for a classic `fcntl` lock,
+//! and that of an open file for `flock`. A *handle* is the mount's number for an open file.
+//!
 //! Invariants:
 //!
-//! * A request is counted from before it is sent until its outcome is known. So under one mutex, a close can decide
-//!   which locks must be released.
-//! * A refused request leaves no trace: its handle is as if it had never requested a lock.
+//! * A request is *counted*, as pending in this table, from before it is sent until its outcome is known. So the table
+//!   has every lock that the cluster may hold for this mount, and a close needs only the table to decide what to
+//!   release.
+//! * A refused request leaves no entry: its handle is as if it had never requested a lock.
 //! * A lock whose outcome is unknown counts as held.
 //!
 //! | module | contents |
@@ -37,13 +41,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-/// After so many refusals in a row, a lock counts as *polled*: a program keeps trying it, and its holder seems to keep
-/// it. Each further try begins with a query, because a refused command would cost an entry in the log.
+/// A standby program may try a lock for ever, and each refused command costs an entry in the log. So after this many
+/// refusals a lock counts as *polled*: each further try begins with a query, and sends the command only if the lock is
+/// free.
 const POLLED_AFTER_REFUSALS: u32 = 10;
-/// That number for a refused lock that was later found free. Such a lock changes hands, and a program whose tries begin
-/// with a query would starve.
+/// Once a refused lock was found free, it counts as polled only after this many further refusals. Such a lock changes
+/// hands, and may be free only for a moment. A program that first sends a query would come too late each time.
 const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
-/// With more refused locks than this, their counts begin again.
+/// The most locks whose refusals are counted. At this limit, all counts are cleared.
 const REFUSED_LOCKS_MAX: usize = 10_000;
 
 /// A lock that a program tries to get without waiting.
@@ -54,13 +59,16 @@ pub(crate) struct WantedLock {
     pub mode: LockMode,
 }
 
+/// The records of one mount's locks.
 #[derive(Default)]
 pub struct LockTable {
     state: Mutex<TableState>,
     /// Notified when a release has ended.
     release_notify: Notify,
-    /// See [`LockTable::cancels`].
+    /// How many waits for a lock this mount has cancelled. See [`LockTable::cancels`].
     cancels: AtomicU64,
+    /// Recognizes the files that a database shares between its processes as memory. They need a [claim](claims): a lock
+    /// of the mount itself that excludes all other mounts.
     indexes: Indexes,
     claimed: Mutex<ClaimedLocks>,
     /// For each lock that was refused: after how many further refusals it counts as polled.
@@ -72,13 +80,22 @@ struct TableState {
     entries: HashMap<Ino, Vec<LockEntry>>,
     /// The number of releases in progress, by inode.
     releasing: HashMap<Ino, usize>,
-    /// The number of requests that were granted so far, on any inode.
+    /// The number of requests that were granted so far, on any inode. Each grant is numbered with it.
     grants: u64,
-    /// The inodes that this mount has claimed, and in which session. `None`: the outcome of the claim is unknown.
-    claims: HashMap<Ino, Option<SessionId>>,
+    /// The inodes that this mount has claimed, or may have claimed.
+    claims: HashMap<Ino, Claim>,
 }
 
-/// The locks of this mount's programs on [claimed](claims) files.
+/// The result of the command that claims an inode.
+#[derive(Clone, Copy)]
+enum Claim {
+    GrantedIn(SessionId),
+    /// The command has timed out. The cluster may have granted the claim, so it must be released.
+    Unknown,
+}
+
+/// The locks of this mount's programs on claimed files. The cluster knows only the claim, and the mount decides the
+/// conflicts between these locks.
 #[derive(Default)]
 struct ClaimedLocks {
     /// The session of the claims.
@@ -112,6 +129,7 @@ impl LockTable {
         &self.indexes
     }
 
+    /// Whether a try of this lock should begin with a query. See [`POLLED_AFTER_REFUSALS`].
     pub(crate) fn is_polled(&self, lock: WantedLock) -> bool {
         self.refusals_left.lock().get(&lock) == Some(&0)
     }
@@ -132,14 +150,15 @@ impl LockTable {
         }
     }
 
-    /// The session in which locks were taken through this handle.
+    /// The session in which locks were taken through this handle. `None`: the handle has no locks.
     pub fn session(&self, ino: Ino, handle: u64) -> Option<SessionId> {
         let state = self.state.lock();
         let holds = |entry: &&LockEntry| entry.requester.handle == handle && entry.granted.is_any();
         state.entries.get(&ino)?.iter().find(holds).map(|entry| entry.requester.session)
     }
 
-    /// Whether this requester has locks that it has not given up. They may be lost.
+    /// Whether this requester has got locks, and has not unlocked them. That stays true if the cluster has dropped the
+    /// locks because their session has ended.
     pub fn holds(&self, ino: Ino, requester: Requester) -> bool {
         self.state.lock().entry(ino, requester).is_some_and(|entry| entry.granted.is_any())
     }
@@ -150,8 +169,9 @@ impl LockTable {
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(is_own))
     }
 
-    /// Whether the cluster may have a lock of this owner on the inode, or may still grant one. The locks of a closed
-    /// file have no entry while they are being released, so each release on the inode counts.
+    /// Whether the cluster may have a lock of this owner on the inode, or may still grant one. A close removes the
+    /// entry of its locks before the cluster has released them, and releases are not recorded by owner. So while any
+    /// release on the inode is in progress, the answer is yes.
     pub(crate) fn may_be_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
         let state = self.state.lock();
         let mut entries = state.entries.get(&ino).into_iter().flatten();
@@ -180,6 +200,7 @@ impl TableState {
 }
 
 impl LockEntry {
+    /// Whether the requester holds or requests a lock.
     fn is_active(&self) -> bool {
         self.pending > 0 || self.granted.is_any()
     }

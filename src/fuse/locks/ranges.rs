@@ -1,4 +1,8 @@
-//! The ranges of one file that one requester has locked.
+//! The ranges of one file that one *requester* has locked: one lock owner, through one open file.
+//!
+//! The cluster has the exact locks. The mount only needs to know whether a close has any lock to release. So these
+//! records may cover more than is locked, which costs a needless release, but never less, which would leave a lock
+//! behind.
 
 use keelfs_fs::LockRange;
 
@@ -6,13 +10,13 @@ use keelfs_fs::LockRange;
 pub const RANGES_MAX: usize = 64;
 pub const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 
-/// The ranges that were granted and not unlocked since. They include everything that is held, and may include more.
+/// The ranges that were granted and not unlocked since.
 #[derive(Debug, Default)]
 pub struct GrantedRanges(Vec<LockGrant>);
 
 #[derive(Clone, Copy, Debug)]
 pub struct LockGrant {
-    /// The mount numbers its grants on all inodes in ascending order.
+    /// The mount numbers all its grants in the order in which it records them.
     pub number: u64,
     pub range: LockRange,
 }
@@ -34,15 +38,14 @@ impl GrantedRanges {
         self.limit();
     }
 
-    /// Remove this range from the grants with numbers up to `up_to`. Later grants may have overtaken the unlock, and
-    /// stay.
+    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent. The
+    /// cluster may have made a later grant after the unlock, so later grants stay whole.
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
-        let (older, mut left): (Vec<LockGrant>, Vec<LockGrant>) =
-            self.0.iter().partition(|grant| grant.number <= up_to);
+        let (older, newer): (Vec<LockGrant>, Vec<LockGrant>) = self.0.iter().partition(|grant| grant.number <= up_to);
+        self.0 = newer;
         for grant in older {
-            left.extend(outside(grant.range, range).map(|part| LockGrant { range: part, ..grant }));
+            self.0.extend(outside(grant.range, range).map(|part| LockGrant { range: part, ..grant }));
         }
-        self.0 = left;
         self.limit();
     }
 
@@ -55,7 +58,7 @@ impl GrantedRanges {
     }
 }
 
-/// The parts of `range` before and after `other`. Both ends belong to a range.
+/// The parts of `range` before and after `other`. A `LockRange` includes both its `start` and its `end`.
 fn outside(range: LockRange, other: LockRange) -> impl Iterator<Item = LockRange> {
     let before = other.start.checked_sub(1).map(|last| LockRange { end: range.end.min(last), ..range });
     let after = other.end.checked_add(1).map(|first| LockRange { start: range.start.max(first), ..range });

@@ -1,8 +1,12 @@
 //! Which locks a close ends, and the releases that are in progress.
 //!
 //! The kernel reports a close twice: with `flush` for each descriptor, and with `release` when the last descriptor of
-//! an open file, or *handle*, is closed. The cluster gets the release of the locks in the background. Until it has
-//! confirmed that, new lock requests on the inode wait, so that they do not conflict with the locks of the closed file.
+//! an open file, or *handle*, is closed. Each report ends some locks. The functions here return the *owners* of these
+//! locks, which are the kernel's numbers for a process or an open file.
+//!
+//! The caller *releases* each owner: it sends a command in the background that ends the owner's locks on the inode, and
+//! then calls [`LockTable::release_ended`]. Until then, new lock requests on the inode wait, so that they do not
+//! conflict with the locks of the closed file.
 
 use super::{LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
@@ -11,34 +15,43 @@ impl LockTable {
     /// A process has closed a descriptor of the inode. This ends all its fcntl locks on the inode, whichever descriptor
     /// they were taken through. Returns the owners to release.
     pub fn flushed(&self, ino: Ino, owner: u64) -> Vec<LockOwner> {
-        self.take_owners(ino, |requester| requester.owner == LockOwner::Posix(owner), |_| false)
+        let is_closed = |requester: &Requester| requester.owner == LockOwner::Posix(owner);
+        let stays_open = |_: &Requester| false;
+        self.take_owners(ino, is_closed, stays_open)
     }
 
-    /// The last descriptor of a handle was closed. This ends all locks that were taken through it. The kernel reports
-    /// the close late, and may have given the owner number to another open file by then. So an owner that uses the
-    /// inode through another handle is kept, and released with that handle. Returns the owners to release.
+    /// The last descriptor of a handle was closed. This ends all locks that were taken through it. Returns the owners
+    /// to release.
+    ///
+    /// The kernel reports this close late, and may have given the same owner number to another open file by then.
+    /// Releasing the owner would end the locks of that file too. So an owner that uses the inode through another handle
+    /// is not returned now, but when that handle is closed.
     pub fn released(&self, ino: Ino, handle: u64) -> Vec<LockOwner> {
-        self.take_owners(ino, |requester| requester.handle == handle, |requester| requester.handle != handle)
+        let is_closed = |requester: &Requester| requester.handle == handle;
+        let stays_open = |requester: &Requester| requester.handle != handle;
+        self.take_owners(ino, is_closed, stays_open)
     }
 
-    /// The mount has ended. Returns all owners.
+    /// The mount has ended, which closes all its files. Returns the owners to release, each with its inode.
     pub fn all_released(&self) -> Vec<(Ino, LockOwner)> {
+        let is_closed = |_: &Requester| true;
+        let stays_open = |_: &Requester| false;
         let inodes: Vec<Ino> = self.state.lock().entries.keys().copied().collect();
         let mut all = Vec::new();
         for ino in inodes {
-            for owner in self.take_owners(ino, |_| true, |_| false) {
+            for owner in self.take_owners(ino, is_closed, stays_open) {
                 all.push((ino, owner));
             }
         }
         all
     }
 
-    /// Remove the grants of each requester that `is_closed`, and return their owners without duplicates. The release of
-    /// these owners counts as in progress.
+    /// Remove the granted locks of each requester that `is_closed`, and return their owners without duplicates. A
+    /// *requester* is an owner together with the handle and the session through which it locks. The release of the
+    /// returned owners counts as in progress.
     ///
-    /// An owner is left out if it still holds or requests a lock as a requester that `stays_open`. If no program needs
-    /// the claim any more, the claimant is returned too. Pending requests stay counted, because they may be granted
-    /// later.
+    /// An owner is left out if it still holds or requests a lock as a requester that `stays_open`. Pending requests
+    /// stay in the table, because they may be granted later.
     fn take_owners(
         &self,
         ino: Ino,
@@ -63,6 +76,8 @@ impl LockTable {
         owners.sort_unstable();
         owners.dedup();
 
+        // On a database's index, the mount holds a lock of its own for its programs, a claim. If no program needs that
+        // lock any more, its owner is released too.
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);
@@ -102,6 +117,7 @@ impl LockTable {
 }
 
 impl TableState {
+    /// Count the releases of this many owners as in progress.
     pub(super) fn release_started(&mut self, ino: Ino, owners: usize) {
         if owners > 0 {
             *self.releasing.entry(ino).or_default() += owners;

@@ -1,7 +1,12 @@
 //! A request for a lock, from before it is sent until its outcome is known.
 //!
-//! [`LockTable::begin`] counts a request, and [`LockTable::end`] records what it got. If the caller is killed in
-//! between, the request is *abandoned*. The cluster may still grant it, and the mount must then release that lock.
+//! [`LockTable::begin`] *counts* a request as pending, and [`LockTable::end`] records what it got. Both are recorded
+//! for the *requester*: the lock owner, which is the kernel's number for a process or an open file, together with the
+//! handle of the open file, and the mount's session.
+//!
+//! If the caller is killed in between, the request is *abandoned*. The cluster may still grant it, and the mount must
+//! then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`] if it was
+//! granted, and [`LockTable::abandoned_ended`].
 
 use super::ranges::{GrantedRanges, LockGrant};
 use super::{LockEntry, LockTable, Requester, TableState};
@@ -13,12 +18,14 @@ use std::sync::atomic::Ordering;
 pub enum Begin {
     /// It may be sent, and is counted until [`LockTable::end`].
     Counted,
-    /// Locks on the inode are being released. Try again after that.
+    /// Locks of a closed file are being released on the inode, and could conflict with the request. Try again after
+    /// that.
     Releasing,
-    /// It may not be sent through this handle, because the session in which the handle held locks has ended.
+    /// The handle has lost locks, because the session in which it took them has ended. It may take no new ones, so that
+    /// its program cannot continue as if it had held them all along.
     Lapsed,
-    /// The kernel has reused the owner number of an open file that was closed. The locks of the closed file must be
-    /// released first. That release counts as in progress until [`LockTable::release_ended`].
+    /// The kernel has reused the owner number of an open file that was closed, but has not reported that close yet. The
+    /// caller must release the owner's old locks, call [`LockTable::release_ended`], and try again.
     Reused,
 }
 
@@ -36,7 +43,8 @@ impl LockTable {
             return Begin::Lapsed;
         }
 
-        // The owner of an `flock` is one open file. So the same owner with another handle is a file that was closed.
+        // The owner of an `flock` is one open file, and so has one handle. If the table has this owner with another
+        // handle, that is an earlier file, which was closed.
         if matches!(requester.owner, LockOwner::Flock(_)) {
             let is_closed = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
             let had_grants = state.take_granted(ino, is_closed);
@@ -46,6 +54,7 @@ impl LockTable {
             }
         }
 
+        // On a database's index, the mount claims the whole file, and keeps its programs' locks itself.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -74,10 +83,12 @@ impl LockTable {
         }
     }
 
-    /// Whether the lock that an abandoned request got must be released. If so, the request stays counted until
-    /// [`LockTable::abandoned_ended`]. If the owner has other locks or requests on the inode that are not abandoned,
-    /// this lock cannot be distinguished from them. Then it counts as held, and is released when the owner closes the
-    /// file.
+    /// An abandoned request has got a lock on `range`. Returns whether the caller must release that lock.
+    ///
+    /// * `true`: the request stays counted until the caller has released the lock, and calls
+    ///   [`LockTable::abandoned_ended`].
+    /// * `false`: the owner has other locks on the inode, or requests that are not abandoned. An unlock could remove
+    ///   those too. So this call ends the request, and records its lock as held until the owner closes the file.
     pub fn must_release(&self, ino: Ino, requester: Requester, range: LockRange) -> bool {
         let mut state = self.state.lock();
         let entries = state.entries.get(&ino).into_iter().flatten();
@@ -94,12 +105,13 @@ impl LockTable {
         self.state.lock().abandoned_ended(ino, requester, None);
     }
 
-    /// The number of the latest grant.
+    /// The mount numbers all its grants. This is the number of the latest one, for [`LockTable::unlocked`].
     pub fn grants(&self) -> u64 {
         self.state.lock().grants
     }
 
-    /// The owner has unlocked a range. This removes the grants up to the number `up_to`, and keeps later ones.
+    /// The owner has unlocked a range. `up_to` is what [`LockTable::grants`] returned before the unlock was sent. The
+    /// cluster may have made a later grant after the unlock, so later grants stay.
     pub fn unlocked(&self, ino: Ino, owner: LockOwner, range: LockRange, up_to: u64) {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).into_iter().flatten();
@@ -109,9 +121,11 @@ impl LockTable {
         state.remove_idle(ino);
     }
 
-    /// The number of lock waits that this mount has cancelled or is about to cancel. A cancel ends every wait of an
-    /// owner for a range, including those of its other threads. If this number has not changed, no wait was cancelled
-    /// on behalf of another.
+    /// The number of lock waits that this mount has cancelled or is about to cancel.
+    ///
+    /// A cancel ends every wait of an owner for a range, also those of the owner's other threads. So a thread whose
+    /// wait has ended cannot tell a grant from another thread's cancel. It reads this number before and after its wait:
+    /// if the number is unchanged, nothing was cancelled.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }
