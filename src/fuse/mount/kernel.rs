@@ -7,11 +7,14 @@ const MAPS_SINCE: (u32, u32) = (6, 6);
 /// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole
 /// mount. 0 means no limit.
 const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_timeout"];
-/// gVisor imitates Linux, and names this fixed time of its build.
+/// The sandbox gVisor imitates Linux. Its `/proc/version` always contains this made-up time of a build.
 const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
 
-/// Why no mount may be tried on this kernel, if there is a reason. gVisor is recognized before mounting, because the
-/// FUSE handshake would tell too late: until then, each reader of its mount table hangs, also the mount's own process.
+/// Why no mount may be tried on this kernel. `None`: nothing is known against it.
+///
+/// The only known obstacle is gVisor. The FUSE handshake after `mount(2)` would show what gVisor lacks, but that is too
+/// late: on gVisor, each process that reads the table of mounts hangs until the handshake, also the mount's own
+/// process.
 pub(crate) fn obstacle() -> Option<String> {
     let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
     is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())
@@ -19,9 +22,9 @@ pub(crate) fn obstacle() -> Option<String> {
 
 /// One message for each problem, with its solution.
 pub fn warnings() -> Vec<String> {
-    let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default().trim().to_owned();
-    let seconds = |name: &str| read(&format!("fs/fuse/{name}")).parse().ok();
-    let mut warnings = Vec::from_iter(old_kernel(&read("kernel/osrelease")));
+    let sysctl = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default().trim().to_owned();
+    let seconds = |name: &str| sysctl(&format!("fs/fuse/{name}")).parse().ok();
+    let mut warnings = Vec::from_iter(old_kernel(&sysctl("kernel/osrelease")));
     warnings.extend(request_timeouts(seconds));
     warnings.extend(obstacle());
     warnings
@@ -40,7 +43,7 @@ fn old_kernel(release: &str) -> Option<String> {
     })
 }
 
-/// A warning for each timeout that is set. `seconds` reads the sysctl with a name.
+/// A warning for each of [`REQUEST_TIMEOUTS`] that is set. `seconds` returns the value of the sysctl with a given name.
 fn request_timeouts(seconds: impl Fn(&str) -> Option<u64>) -> impl Iterator<Item = String> {
     REQUEST_TIMEOUTS.into_iter().filter_map(move |name| {
         let seconds = seconds(name).filter(|seconds| *seconds > 0)?;

@@ -38,8 +38,8 @@ const NO_SYMLINKS: MountFlags = MountFlags::from_bits_retain(256);
 const FUSERMOUNT: &str = "fusermount3";
 /// How long an existing mount may take to respond.
 const PROBE_TIME: Duration = Duration::from_secs(5);
-/// Limit of dead mounts that are removed from one path.
-const STALE_MAX: usize = 16;
+/// Mounts can be stacked on one path. At most this many dead ones are removed from it.
+const DEAD_MOUNTS_MAX: usize = 16;
 
 /// Why a mount or unmount failed, and what to do about it. The message does not contain the mount point; callers add
 /// it.
@@ -70,7 +70,8 @@ pub enum MountError {
     Session { why: String },
 }
 
-/// The path as it is in the kernel's table. For a dead mount only the parent can be resolved.
+/// The path as it is in the kernel's table: absolute, and without symbolic links. A dead mount fails every access, so
+/// then only its parent is resolved, and its last name is appended.
 pub fn canonical(path: &Path) -> Result<PathBuf, MountError> {
     let error = match path.canonicalize() {
         Ok(canonical) => return Ok(canonical),
@@ -96,7 +97,7 @@ fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
 /// dead mount of another file system. A live mount of another file system counts as an ordinary directory.
 pub fn clear(path: &Path) -> Result<(), MountError> {
     let shown = || path.display().to_string();
-    for _ in 0..STALE_MAX {
+    for _ in 0..DEAD_MOUNTS_MAX {
         let Some(entry) = mounted_at(path) else { break };
         let is_ours = entry.is_ours();
         match probe(path) {
@@ -107,12 +108,14 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
                 detach(path)
                     .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
             }
+            // The mount is slow or fails in another way, so its process may be alive.
             Err(_) if is_ours => return Err(MountError::Mounted { path: shown() }),
             Err(error) => return Err(MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() }),
         }
     }
 
-    // A metadata request here would block until the mount exists.
+    // The path must be a directory. If an automounter waits there, skip that check: it would block until the mount
+    // exists, which this process is about to make.
     if is_automounted(path) {
         return Ok(());
     }
@@ -123,8 +126,8 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
     }
 }
 
-/// Check that the mount here responds. This uses a thread of its own, because a broken file system may block it
-/// permanently.
+/// Check that the mount at this path responds. This uses a thread of its own, because a broken file system may block
+/// the thread for ever.
 fn probe(path: &Path) -> Result<(), Error> {
     let path = path.to_owned();
     let (sender, receiver) = mpsc::sync_channel(1);
@@ -135,12 +138,13 @@ fn probe(path: &Path) -> Result<(), Error> {
     receiver.recv_timeout(PROBE_TIME).unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
 }
 
-/// The device for a mount by root. Other users get theirs from `fusermount3`, so this is `None`.
+/// Open `/dev/fuse` if this process runs as root. `None` for other users, who get the open device from `fusermount3`.
 pub fn device() -> Result<Option<File>, MountError> {
     if rustix::process::geteuid().is_root() { open_device().map(Some) } else { Ok(None) }
 }
 
-/// Mount at a canonical path. Returns the device that delivers the kernel's requests.
+/// Mount at a canonical path. `device` is the result of [`device`]. Returns the device that delivers the kernel's
+/// requests.
 pub fn mount(path: &Path, options: &MountOptions, device: Option<File>) -> Result<OwnedFd, MountError> {
     match device {
         Some(device) => mount_as_root(path, options, device),
@@ -155,6 +159,7 @@ fn fuse_options(options: &MountOptions) -> String {
         words.push("allow_other");
     }
     if options.write_behind.is_some() {
+        // This option has no effect. It only makes write-behind visible in the kernel's table.
         words.push(WRITE_BEHIND_MARK);
     }
     words.join(",")
@@ -184,9 +189,12 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
     Ok(device.into())
 }
 
-/// `mount(2)` makes both the file system and its mount read-only. Make the file system writable again: the
-/// [replay process](crate::replay) of `notify` must make changes, through a private copy of the mount. The adapter
-/// refuses the changes of all other programs.
+/// Make the file system of a read-only mount writable again, and leave the mount itself read-only. `mount(2)` makes
+/// both read-only.
+///
+/// The option `notify` needs this. Its [replay process](crate::replay) raises inotify events by repeating the changes
+/// of other mounts as system calls, through a private, writable copy of the mount. If another program gets a change
+/// past the kernel, the mount's process refuses it.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;
@@ -209,7 +217,8 @@ pub fn warn_without_effect(option: &str, why: &str) {
     tracing::warn!("mount option '{option}' has no effect: {why}");
 }
 
-/// The flags of a keelfs mount, for [`remount`]. All other options have their defaults.
+/// The options that the kernel's table shows for a keelfs mount, as the starting point for [`remount`]. All other
+/// options have their defaults.
 pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
     let entry = mounted_at(&canonical(path)?).filter(|entry| entry.is_ours());
     let entry = entry.ok_or_else(|| refused(&"keelfs is not mounted there"))?;
@@ -219,6 +228,7 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
+        // The table shows only that write-behind is on, and not its time. So this is the default time.
         write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })
@@ -251,8 +261,8 @@ fn open_device() -> Result<File, MountError> {
     })
 }
 
-/// `fusermount3` mounts, and returns the device over the socket that `_FUSE_COMMFD` names. Here this is its standard
-/// input.
+/// Let `fusermount3` mount. It sends the open device back over a socket, whose descriptor it finds in the variable
+/// `_FUSE_COMMFD`. Here that is 0, because the socket is passed as its standard input.
 fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
     let (ours, theirs) = UnixStream::pair().map_err(|error| refused(&error))?;
     if options.devices || options.setuid {
@@ -292,6 +302,7 @@ fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountEr
     }
 }
 
+/// Receive the descriptor that `fusermount3` sends along with one byte. `None`: it has ended without sending one.
 fn receive_device(socket: &UnixStream) -> rustix::io::Result<Option<OwnedFd>> {
     let mut byte = [0u8];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -1,15 +1,16 @@
-//! Mounting in the mount namespace of another process.
+//! Mounting in the mount namespace of another process, as `mount -N` asks. The mount's own process stays in its
+//! namespace: only a short-lived thread enters the other one, and mounts there.
 
 use std::fs::File;
 use std::io::{Error, Result};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 
-/// The mount namespace in which to mount.
+/// The mount namespace in which to mount. Drop it as soon as the mount is made: its open file keeps the namespace, with
+/// all its mounts, alive.
 #[derive(Debug, Default)]
 pub struct Namespace {
-    /// `None`: the namespace of this process. Drop it as soon as the mount is made: an open descriptor keeps the
-    /// namespace, with all its mounts, alive.
+    /// The open file of the other namespace. `None`: use the namespace of this process.
     other: Option<File>,
 }
 
@@ -30,7 +31,8 @@ impl Namespace {
         self.other.is_none()
     }
 
-    /// Run `work` in the namespace. Another namespace than that of this process is entered by a new thread.
+    /// Run `work` in the namespace. If that is not the namespace of this process, a new thread enters it and runs
+    /// `work`.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
         let Some(other) = &self.other else { return Ok(work()) };
         let enter_and_work = || {
@@ -44,7 +46,8 @@ impl Namespace {
 
 /// Move the current thread into a mount namespace, for the rest of its life.
 fn enter(namespace: &File) -> Result<()> {
-    // A thread may enter another mount namespace only if it does not share its working directory with other threads.
+    // A thread may enter another mount namespace only if it does not share its working directory with other threads. So
+    // first give this thread a working directory of its own.
     // SAFETY: this affects only the current thread, which ends after its work in the namespace.
     let result = unsafe { libc::unshare(libc::CLONE_FS) };
     if result != 0 {

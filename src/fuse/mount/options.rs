@@ -1,8 +1,13 @@
 //! Mount options: the argument of `-o`, as in fstab and mount(8).
 //!
-//! A line of fstab that was copied from another file system works. So every option of mount(8), ext4, NFS and libfuse
-//! is known. It is applied, or it asks for the existing behaviour, or it has no effect, which is logged once. Any other
-//! option is probably misspelt, and is refused.
+//! A line of fstab that was copied from another file system should work. So every option of mount(8), ext4, NFS and
+//! libfuse is in one of three lists:
+//!
+//! * [`APPLIED`]: the option changes the mount.
+//! * [`IGNORED`]: the mount already behaves as the option asks.
+//! * [`WITHOUT_EFFECT`]: the mount cannot do what the option asks, and logs that once.
+//!
+//! Any other option is probably misspelt, and is refused.
 
 use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
 use keelfs_base::timing::DEFAULT_TIMEOUT;
@@ -30,9 +35,11 @@ pub struct MountOptions {
     /// this option.
     pub allow_other: bool,
     pub read_only: bool,
-    /// Device nodes can be opened. This and `setuid` are off by default, because root of every node can write to the
-    /// tree, and only root can set them. The options have their own names, because mount(8) does not pass on `dev` and
-    /// `suid`.
+    /// Device nodes can be opened: the option `allow_dev`.
+    ///
+    /// This and `setuid` are off by default. Otherwise root of any machine could put a device node or a setuid program
+    /// into the tree, and so gain rights on this machine. Only root can turn them on. The options are not called `dev`
+    /// and `suid`, because mount(8) does not pass those on.
     pub devices: bool,
     /// Setuid and setgid bits and file capabilities have an effect when a program is executed.
     pub setuid: bool,
@@ -44,9 +51,11 @@ pub struct MountOptions {
     pub labels: Vec<String>,
     /// How long an operation may wait for the cluster.
     pub timeout: Duration,
-    /// Operations wait for the cluster without a limit. `timeout` still limits the end of the mount.
+    /// Operations wait for the cluster without a limit. `timeout` then limits only how long the mount waits when it
+    /// ends.
     pub hard: bool,
-    /// Containers and listed services that have lost a lock or changes are killed, so that they start anew.
+    /// If a container, or a service that the administrator has listed, has lost a lock or changes, the mount kills it,
+    /// so that it starts anew.
     pub restart: bool,
     /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
     /// [`Freshness::Confirmed`] asks a majority each time.
@@ -57,8 +66,8 @@ pub struct MountOptions {
     pub pages: bool,
     /// inotify reports the changes of other mounts too.
     pub notify: bool,
-    /// Changes may complete before they are durable. If the mount falls silent while it has such changes, the cluster
-    /// waits for it for this time.
+    /// If set, changes may complete before they are durable. If the mount falls silent while it has such changes, the
+    /// cluster waits this long for the mount before it gives them up.
     pub write_behind: Option<Duration>,
     /// The attributes `user.keelfs.*` can only be read.
     pub read_only_attributes: bool,
@@ -129,7 +138,8 @@ impl Default for MountOptions {
     }
 }
 
-/// Options that are applied.
+/// The options that [`MountOptions::set`] applies. The list serves to recognize them, and to suggest one for a misspelt
+/// option.
 const APPLIED: [&str; 38] = [
     "ro",
     "rw",
@@ -171,7 +181,8 @@ const APPLIED: [&str; 38] = [
     "nofail",
 ];
 
-/// Options that are ignored without a warning, because the mount already behaves as they ask.
+/// Options that are ignored without a warning, because the mount already behaves as they ask. Each string is a list of
+/// names with spaces between them, and its comment says why they need no action.
 const IGNORED: &[&str] = &[
     // handled by mount(8) and at boot
     "defaults auto noauto fail user nouser users nousers owner noowner group nogroup remount silent loud helper \
@@ -188,7 +199,7 @@ const IGNORED: &[&str] = &[
     "nomand lock",
     // operations end when the program is killed
     "intr",
-    // only `allow_dev` and `allow_suid` permit this
+    // these do not turn on devices and setuid bits: only `allow_dev` and `allow_suid` do
     "dev suid",
     // from the kernel's table; mount(8) repeats them for a remount
     "fd rootmode user_id group_id subtype blksize seclabel",
@@ -196,7 +207,7 @@ const IGNORED: &[&str] = &[
 /// The prefixes of comments and of options for other programs, which are ignored too.
 const IGNORED_PREFIXES: [&str; 4] = ["x-", "X-", "comment=", "user="];
 
-/// Options of other file systems that have no effect here, with the reason that is logged.
+/// Options of other file systems that have no effect here: the reason that is logged, and the names that it applies to.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("access times change only when they are set", "atime diratime norelatime strictatime lazytime noiversion"),
     (
@@ -257,7 +268,8 @@ pub enum BadOption {
     Value { option: String, expected: &'static str },
 }
 
-/// The most similar known option, or a list of the most important ones.
+/// The end of the error for an unknown option: a known option that is spelt almost the same, or else a list of the most
+/// important ones.
 fn suggestion(option: &str) -> String {
     let distances = known().map(|known| (strsim::osa_distance(key(option), known), known));
     let distance_max = 1 + key(option).len() / 5;
@@ -280,15 +292,16 @@ pub fn split(text: &str) -> Vec<String> {
 }
 
 impl MountOptions {
-    /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may
-    /// change the order.
+    /// Apply options, of which a later one overrides an earlier one. But `nosuid` and `nodev` override `allow_suid` and
+    /// `allow_dev` wherever they stand, because mount(8) may change the order.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
-        // `sync` and `async` are ignored, except that `write-behind` contradicts `sync`. The last of them counts.
+        // `write-behind` contradicts `sync` and `dirsync`, so look for these before they are dropped as ignored. A
+        // later `async` cancels `sync`. A missing option has the position `None`, which is less than any other.
         let last = |name| options.iter().rposition(|option| option.as_ref() == name);
         let is_synchronous = last("sync") > last("async") || last("dirsync").is_some();
 
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
-        // The `allow_` options are set first, so that the others override them.
+        // Move the `allow_` options to the front, so that the others override them. The sort is stable.
         options.sort_by_key(|option| !option.starts_with("allow_"));
         for option in options {
             self.set(option)?;
@@ -335,21 +348,22 @@ impl MountOptions {
         options.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name).collect::<Vec<_>>().join(",")
     }
 
+    /// Apply one option that is not ignored.
     fn set(&mut self, option: &str) -> Result<(), BadOption> {
         if let Some((why, _)) = WITHOUT_EFFECT.iter().find(|(_, options)| has(options, option)) {
             self.without_effect.push((option.to_owned(), why));
             return Ok(());
         }
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        if name == option {
-            let is_flag = self.set_flag(option);
-            if is_flag {
-                return Ok(());
-            }
+        let is_flag = self.set_flag(option);
+        if is_flag {
+            return Ok(());
         }
-        self.set_value(name, value).map_err(|expected| match expected {
-            Some(expected) => BadOption::Value { option: option.to_owned(), expected },
-            None => BadOption::Unknown { option: option.to_owned() },
+
+        // An option that lacks its value gets the empty one, so that the error says which value is expected.
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        self.set_value(name, value).map_err(|error| match error {
+            ValueError::Expected(expected) => BadOption::Value { option: option.to_owned(), expected },
+            ValueError::UnknownOption => BadOption::Unknown { option: option.to_owned() },
         })
     }
 
@@ -358,8 +372,8 @@ impl MountOptions {
         match option {
             "ro" | "rw" => self.read_only = option == "ro",
             "allow_other" => self.allow_other = true,
-            // With `allow_root`, only root may use the mount besides the mounting user. For a mount by root this is the
-            // same.
+            // In libfuse, `allow_root` admits the mounting user and root. Here it admits only the mounting user, which
+            // is the same if root mounts.
             "noallow_other" | "allow_root" => self.allow_other = false,
             "allow_dev" | "nodev" => self.devices = option == "allow_dev",
             "allow_suid" | "nosuid" => self.setuid = option == "allow_suid",
@@ -379,50 +393,63 @@ impl MountOptions {
         true
     }
 
-    /// Apply an option with a value. `Err(None)`: unknown option. `Err(Some(expected))`: invalid value.
-    fn set_value(&mut self, name: &str, value: &str) -> Result<(), Option<&'static str>> {
+    /// Apply the option `name=value`.
+    fn set_value(&mut self, name: &str, value: &str) -> Result<(), ValueError> {
+        use ValueError::Expected;
         match (name, value) {
-            ("timeout", _) => self.timeout = timeout(value).ok_or(Some("a time from 1s to 1h, as in timeout=30s"))?,
+            ("timeout", _) => {
+                self.timeout = timeout(value).ok_or(Expected("a time from 1s to 1h, as in timeout=30s"))?
+            }
             ("consistency", "strict") => self.freshness = Freshness::Linearizable,
             ("consistency", "local") => self.freshness = Freshness::Nearest,
             ("consistency", "quorum") => self.freshness = Freshness::Confirmed,
-            ("consistency", _) => return Err(Some("consistency=strict, consistency=quorum or consistency=local")),
+            ("consistency", _) => return Err(Expected("consistency=strict, consistency=quorum or consistency=local")),
             ("snapshots", "owner") => self.snapshots = SnapshotAccess::Owner,
             ("snapshots", "root") => self.snapshots = SnapshotAccess::Root,
             ("snapshots", "all") => self.snapshots = SnapshotAccess::All,
             ("snapshots", "off") => self.snapshots = SnapshotAccess::Off,
-            ("snapshots", _) => return Err(Some("snapshots=root, snapshots=owner, snapshots=all or snapshots=off")),
+            ("snapshots", _) => {
+                return Err(Expected("snapshots=root, snapshots=owner, snapshots=all or snapshots=off"));
+            }
             ("write-behind", _) => {
                 let time = duration(value).filter(|time| DELEGATION_LIFETIMES_NS.contains(&(time.as_nanos() as u64)));
-                self.write_behind = Some(time.ok_or(Some("a time from 10s to 1h, as in write-behind=15s"))?);
+                self.write_behind = Some(time.ok_or(Expected("a time from 10s to 1h, as in write-behind=15s"))?);
             }
             ("memory", _) => {
-                let expected = Some("a size from 1M, as in memory=256M");
+                let expected = Expected("a size from 1M, as in memory=256M");
                 self.memory_bytes = memory_bytes(value).ok_or(expected)?;
             }
             ("max_write", _) => {
-                let expected = Some("a size from 4K to 1M, as in max_write=128K");
+                let expected = Expected("a size from 4K to 1M, as in max_write=128K");
                 self.write_bytes_max = write_bytes(value).ok_or(expected)?;
             }
             ("retry", _) => {
-                let expected = Some("minutes, or a time with a unit, as in retry=10 or retry=90s");
+                let expected = Expected("minutes, or a time with a unit, as in retry=10 or retry=90s");
                 self.retry.time = Some(retry(value).ok_or(expected)?);
             }
             ("metrics", _) => {
-                let expected = Some("an address or a known host name, and a port, as in metrics=127.0.0.1:9700");
+                let expected = Expected("an address or a known host name, and a port, as in metrics=127.0.0.1:9700");
+                // Prefer an IPv4 address, if the name has several.
                 let found = value.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
                 self.metrics = Some(found.ok_or(expected)?);
             }
-            ("metrics_password", _) if !value.starts_with('/') => return Err(Some("the absolute path of a file")),
+            ("metrics_password", _) if !value.starts_with('/') => return Err(Expected("the absolute path of a file")),
             ("metrics_password", _) => self.metrics_password = Some(value.into()),
-            ("fsname", "") => return Err(Some("a name")),
+            ("fsname", "") => return Err(Expected("a name")),
             ("fsname", _) => self.source = value.to_owned(),
-            ("context" | "fscontext" | "defcontext" | "rootcontext", "") => return Err(Some("an SELinux label")),
+            ("context" | "fscontext" | "defcontext" | "rootcontext", "") => return Err(Expected("an SELinux label")),
             ("context" | "fscontext" | "defcontext" | "rootcontext", _) => self.labels.push(format!("{name}={value}")),
-            _ => return Err(None),
+            _ => return Err(ValueError::UnknownOption),
         }
         Ok(())
     }
+}
+
+/// Why [`MountOptions::set_value`] has failed.
+enum ValueError {
+    UnknownOption,
+    /// The value is invalid. The text describes a valid one.
+    Expected(&'static str),
 }
 
 fn is_known(option: &str) -> bool {
@@ -434,6 +461,7 @@ fn has(list: &str, option: &str) -> bool {
     list.split(' ').any(|name| name == key(option))
 }
 
+/// The names of the options in all three lists.
 fn known() -> impl Iterator<Item = &'static str> {
     let lists = IGNORED.iter().chain(WITHOUT_EFFECT.iter().map(|(_, list)| list));
     APPLIED.into_iter().chain(lists.flat_map(|list| list.split(' ')))

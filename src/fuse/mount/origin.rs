@@ -1,5 +1,7 @@
-//! What a mount shows: a directory of a cluster. The kernel's table of mounts does not say which, so commands that get
-//! a local path ask the mount, through an extended attribute.
+//! What a mount shows: a directory of a cluster.
+//!
+//! A subcommand that gets a local path, such as `/srv/shared/app`, must find the cluster and the path in the tree. The
+//! kernel's table of mounts has neither. So the subcommand asks the mount, through an extended attribute.
 
 use keelfs_fs::Name;
 use keelfs_proxy::Client;
@@ -13,16 +15,21 @@ pub struct Origin {
     pub nodes: Vec<SocketAddr>,
     /// The path of the mount's root from the root of the whole tree, even if the certificate of the mount is scoped.
     pub directory: Vec<u8>,
-    /// The major and minor number of the mount. It distinguishes the mount from another file system on top of it that
-    /// passes this attribute on.
+    /// The major and minor device number of the mount. A file system on top of the mount, such as an overlay, may pass
+    /// the attribute through. Its files have another device number, by which a reader of the attribute notices that.
     pub device: Option<(u32, u32)>,
 }
 
 impl Origin {
-    /// Each file of a mount has the origin in this attribute, as JSON. For `system.*`, the kernel checks no permissions
-    /// (`xattr_permission`). So it asks the mount for nothing else, and the answer needs no majority.
+    /// Each file of a mount has the origin in this attribute, as JSON.
+    ///
+    /// The name begins with `system.`, because the kernel checks no permissions for such attributes
+    /// (`xattr_permission`). A check would make it ask for the file's mode, which needs the cluster. As it is, the
+    /// attribute can be read even while the cluster has no majority.
     pub const ATTRIBUTE: &str = "system.keelfs.origin";
 
+    /// `root` is the path of the mount's root as the client sees it: from the directory of its certificate, if that is
+    /// scoped.
     pub(crate) fn new(client: &Client, root: &[Name], device: Option<(u32, u32)>) -> Origin {
         let mut directory = client.scope();
         for name in root {

@@ -1,11 +1,11 @@
 //! The directory of the tree that is the root of a mount.
 //!
-//! A mount of a subdirectory follows its path. A restore, or `rm -r` and `mkdir`, put another directory there, and the
-//! mount would otherwise stay with the deleted one for ever. While the path leads nowhere, the mount keeps the
-//! directory that it has.
+//! A mount of a subdirectory, such as `/app`, *follows* that path: it shows whichever directory is there. A restore, or
+//! `rm -r` and `mkdir`, put another directory at the path, and the mount would otherwise show the deleted one for ever.
+//! While nothing is at the path, the mount keeps the directory that it has.
 //!
-//! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and
-//! the mount looks up its own path then.
+//! To notice such a change, the mount lets the kernel cache no attributes of its root. So the kernel asks for them
+//! whenever a program uses a path in the mount, and the mount then looks up `/app` again.
 
 use keelfs_fs::{Ino, Name};
 use parking_lot::Mutex;
@@ -15,10 +15,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Root {
     /// The path that the mount follows. Empty: the root is always the same directory.
     pub path: Vec<Name>,
+    /// The directory that is the root now.
     ino: AtomicU64,
     /// The directory that was the root before. Requests in flight may still be about it.
     former: AtomicU64,
-    /// For each open handle of the root, the directory that was the root at its open.
+    /// For each open handle of the root, the directory that was the root at its open. The kernel names the root by one
+    /// fixed number, but the close must be counted for the same directory as the open.
     opened: Mutex<HashMap<u64, Ino>>,
 }
 
@@ -41,23 +43,25 @@ impl Root {
         before != ino
     }
 
-    /// Whether this is the present or former root of a mount that follows a path. The kernel must ask for its
-    /// attributes each time.
+    /// Whether this is the present or former root of a mount that follows a path. The kernel must not cache the
+    /// attributes of such a directory.
     pub fn is_followed(&self, ino: Ino) -> bool {
         !self.path.is_empty() && (ino == self.ino() || ino.0 == self.former.load(Ordering::SeqCst))
     }
 
+    /// The kernel has opened the root with this handle, while `ino` was the root.
     pub fn note_open(&self, handle: u64, ino: Ino) {
         self.opened.lock().insert(handle, ino);
     }
 
-    /// The directory of a handle that the kernel closes. `None`: it is no handle of the root.
+    /// The kernel closes a handle. If it is a handle of the root, forget it, and return the directory that it has
+    /// opened.
     pub fn closed(&self, handle: u64) -> Option<Ino> {
         self.opened.lock().remove(&handle)
     }
 }
 
-/// The names in a path without symbolic links.
+/// Split a path into its names, and resolve `.` and `..`. That is correct only if the path has no symbolic links.
 pub fn names(path: &[u8]) -> Vec<Name> {
     let mut names = Vec::new();
     for part in path.split(|byte| *byte == b'/') {
@@ -66,6 +70,7 @@ pub fn names(path: &[u8]) -> Vec<Name> {
             Err(_) if part == b".." => {
                 names.pop();
             }
+            // `.`, or the empty part that a slash at either end or a double slash leaves.
             Err(_) => {}
         }
     }

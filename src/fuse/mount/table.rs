@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 /// The file system type of keelfs mounts.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.keelfs";
-/// An option that marks a mount with `write-behind` in the table, which lists only options that the kernel knows. The
-/// option has no other effect, because no read is that large.
+/// The table lists only options that the kernel knows, so it cannot show `write-behind`. A mount with write-behind
+/// therefore sets this option of the kernel as a mark. It has no other effect, because no read is that large.
 pub(super) const WRITE_BEHIND_MARK: &str = "max_read=2147483647";
 
 /// One line of the table.
@@ -29,7 +29,8 @@ pub struct MountInfo {
     pub path: PathBuf,
     /// Separated by commas: `rw,nosuid,nodev,relatime`.
     pub flags: String,
-    /// Whether mounts and unmounts of other namespaces reach this mount.
+    /// Whether the mount takes part in mount propagation, as a shared mount or a slave. Then mounts and unmounts in
+    /// other namespaces can reach it.
     pub is_linked: bool,
     pub fs_type: String,
     writes_behind: bool,
@@ -56,8 +57,9 @@ impl MountInfo {
         let [id, parent, device, root, path, flags, ref rest @ ..] = fields[..] else { return None };
         // Optional tags come before the dash. The type, the source and the options of the file system follow it.
         let dash = rest.iter().position(|field| *field == b"-")?;
-        let (tags, of_file_system) = rest.split_at(dash);
-        let fs_type = text(of_file_system.get(1)?);
+        let tags = &rest[..dash];
+        let after_dash = &rest[dash + 1..];
+        let fs_type = text(after_dash.first()?);
         Some(MountInfo {
             id: text(id).parse().ok()?,
             parent: text(parent).parse().ok()?,
@@ -66,7 +68,7 @@ impl MountInfo {
             path: unescape(path),
             flags: text(flags).into(),
             is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
-            writes_behind: fs_type == FILE_SYSTEM_TYPE && text(of_file_system.last()?).contains(WRITE_BEHIND_MARK),
+            writes_behind: fs_type == FILE_SYSTEM_TYPE && text(after_dash.last()?).contains(WRITE_BEHIND_MARK),
             fs_type: fs_type.into(),
         })
     }
@@ -121,16 +123,21 @@ pub fn parse_device(text: &str) -> Option<(u32, u32)> {
     major.parse().ok().zip(minor.parse().ok())
 }
 
-/// The mount points within the file system with this device, in the namespace of a process.
+/// The places in the file system with this device on which something else is mounted, in the namespace of the process
+/// with this directory in `/proc`.
 ///
-/// Each is a path from the root of that file system. If the process cannot see the mount below a mount point, as after
-/// `chroot`, the result has only the last name of that mount point.
+/// Each is a path from the root of that file system. For example, if the file system is mounted at `/srv`, a mount at
+/// `/srv/a/b` gives `/a/b`.
+///
+/// After `chroot`, the table may lack the mount on which another one is mounted. It is then unknown which file system
+/// has that mount point. The result includes it to be safe, but only as its last name: `b`.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
     let mounts: HashMap<u32, MountInfo> =
         MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();
     let points = mounts.values().filter_map(|mount| match mounts.get(&mount.parent) {
-        Some(below) if Some(below.device) == device => {
-            Some(below.root.join(mount.path.strip_prefix(&below.path).ok()?))
+        Some(parent) if Some(parent.device) == device => {
+            let within_parent = mount.path.strip_prefix(&parent.path).ok()?;
+            Some(parent.root.join(within_parent))
         }
         Some(_) => None,
         None => mount.path.file_name().map(PathBuf::from),
@@ -140,7 +147,9 @@ pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBu
 
 /// As [`mount_points_in`], for all namespaces that this process can see.
 pub fn all_mount_points_in(device: Option<(u32, u32)>) -> Vec<PathBuf> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
+    let processes = entries.filter_map(Result::ok).map(|entry| entry.path());
+    // The link `ns/mnt` names a process's namespace. Entries of `/proc` that are no processes lack it, and drop out.
     let with_namespace = |process: PathBuf| Some((process.join("ns/mnt").read_link().ok()?, process));
     let one_per_namespace: HashMap<PathBuf, PathBuf> = processes.filter_map(with_namespace).collect();
     one_per_namespace.values().flat_map(|process| mount_points_in(device, process)).collect()
