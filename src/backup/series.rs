@@ -148,19 +148,11 @@ pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     Ok(Some(chain.iter().map(|archive| archive.path.clone()).collect()))
 }
 
-/// Why the archive `next` cannot be restored at its place in a list of archives. `None`: it can.
-///
-/// `previous` is `None` if `next` is the first in the list. Each archive is given by its [`Start`], the header in which
-/// a backup describes itself. The archive of another program has no such header, and is given as `None`.
-pub fn misplaced(previous: Option<Option<&Start>>, next: Option<&Start>) -> Option<String> {
-    match previous {
-        None => misplaced_as_first(next),
-        Some(previous_start) => misplaced_after(previous_start, next),
-    }
-}
-
 /// Why a restore cannot begin with this archive: it is an increment. `None`: the restore can.
-pub(super) fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
+///
+/// An archive is given by its [`Start`], the header in which a backup describes itself. The archive of another program
+/// has no such header, and is given as `None`.
+pub fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
     let since = first?.since?;
     Some(format!(
         "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
@@ -168,7 +160,7 @@ pub(super) fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
 }
 
 /// Why `next` is not an increment that continues `previous`. `None`: it is such an increment.
-pub(super) fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option<String> {
+pub fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option<String> {
     let Some(next @ &Start { since: Some(since), .. }) = next else {
         return Some("it is not an incremental backup, and --then needs one that was made with --since".into());
     };

@@ -74,9 +74,11 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
         let mut source = open(&path)?;
         // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory.
         source.reader.needs_all_files = args.replace;
-        // `None`: this is the first archive. `Some(None)`: the archive before it is not a backup of keelfs.
-        let previous_start = sources.last().map(|previous| previous.start.as_ref());
-        if let Some(why) = series::misplaced(previous_start, source.start.as_ref()) {
+        let misplaced = match sources.last() {
+            None => series::misplaced_as_first(source.start.as_ref()),
+            Some(previous) => series::misplaced_after(previous.start.as_ref(), source.start.as_ref()),
+        };
+        if let Some(why) = misplaced {
             return Err(unusable(&source.name, &why).into());
         }
         sources.push(source);
