@@ -30,7 +30,7 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
 }
 
 fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResult {
-    let SetupOutcome { node, is_witness, tolerance, has_undo: has_snapshot_schedule } = outcome;
+    let SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule } = outcome;
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
     // `tolerance` says how many nodes may fail. It is missing if the node does not run, because this machine has no

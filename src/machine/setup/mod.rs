@@ -41,7 +41,7 @@ pub struct SetupOutcome {
     /// How many nodes may fail. `None`: the node does not run, because no service starts it.
     pub tolerance: Option<FailureTolerance>,
     /// Whether the cluster has a schedule of snapshots.
-    pub has_undo: bool,
+    pub has_snapshot_schedule: bool,
 }
 
 /// Sets this machine up, and waits until its mount is usable.
@@ -76,9 +76,10 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let is_running_node = node.is_some() && is_running;
-    let has_undo = if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
+    let has_snapshot_schedule =
+        if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
     let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
-    Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
+    Ok(SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule })
 }
 
 /// Runs [`bring_up`], and shows meanwhile how much a new node has copied. If the time runs out while the node copies,

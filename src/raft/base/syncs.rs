@@ -59,7 +59,7 @@ impl Syncs {
     }
 
     /// Whether the election in which this node last voted may still be waiting for slow disks.
-    pub fn may_delay_election(&self) -> bool {
+    pub fn is_election_undecided(&self) -> bool {
         self.0.lock().election_end.is_some_and(|end| Instant::now() < end)
     }
 }

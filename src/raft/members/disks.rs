@@ -251,7 +251,7 @@ impl Disks {
     }
 
     /// Note that this node does not lead, and forget the times of its leadership.
-    pub fn does_not_lead(&self) {
+    pub fn forget_leadership(&self) {
         let mut known = self.known.lock();
         known.transferring_since = None;
         known.first_decision = None;
@@ -399,7 +399,7 @@ mod tests {
         assert_eq!(disks.decide(&voters, 0), Decision::Propose, "4 and 5 may have space");
         disks.known.lock().first_decision = Instant::now().checked_sub(SILENT_AFTER);
         assert_eq!(disks.decide(&voters, 0), Decision::Refuse, "they are unreachable, and 2 would be needed");
-        disks.does_not_lead();
+        disks.forget_leadership();
         report(4, 0);
         report(5, 0);
         assert_eq!(disks.decide(&voters, 0), Decision::Refuse, "three disks are full");

@@ -118,7 +118,7 @@ impl Peers {
     }
 
     /// Note that a message of a leader has arrived. The sender may be a former leader.
-    pub fn heard_leader(&self) {
+    pub fn note_leader_message(&self) {
         *self.leader_heard.lock() = Some(Instant::now());
     }
 

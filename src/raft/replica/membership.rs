@@ -14,7 +14,7 @@
 use super::Replica;
 use crate::base::types::{LogId, Membership, Payload, Types};
 use crate::members::changes::{Changes, MemberError, MembershipStep, MembershipView};
-use crate::members::changes::{member_name, why_not};
+use crate::members::changes::{member_name, to_member_error};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_fs::{Command, NodeCommand, Outcome, Reply, Request, WITNESSES_FORMAT};
@@ -234,7 +234,7 @@ impl Replica {
     /// Make a change that needs one entry, if the membership is still the one that was checked.
     async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
         let changed = self.raft.change_membership_if(changes, KEEP_AS_LEARNERS, follows(view.entry)).await;
-        changed.map(drop).map_err(|error| why_not(error, view.entry, self.membership_entry()))
+        changed.map(drop).map_err(|error| to_member_error(error, view.entry, self.membership_entry()))
     }
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
@@ -250,9 +250,10 @@ impl Replica {
 
         // Check again that a majority of the new voters works. A node may have failed since the caller's check, during
         // a transfer of leadership or during the wait for the lock.
-        let must_live = |view: &MembershipView| view.must_live(&voters, "this change");
-        let fresh_view = self.fresh_view_when(|view| must_live(view).is_ok()).await?;
-        must_live(&fresh_view)?;
+        let must_have_working_majority =
+            |view: &MembershipView| view.must_have_working_majority(&voters, "this change");
+        let fresh_view = self.fresh_view_when(|view| must_have_working_majority(view).is_ok()).await?;
+        must_have_working_majority(&fresh_view)?;
 
         let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
         let raft = self.raft.clone();
@@ -264,7 +265,7 @@ impl Replica {
             raft.change_membership_if(end_joint_consensus(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
         });
         let changed = task.await.map_err(|_| TryError::Unknown)?;
-        changed.map(drop).map_err(|error| why_not(error, checked, self.membership_entry()))
+        changed.map(drop).map_err(|error| to_member_error(error, checked, self.membership_entry()))
     }
 
     /// The log entry of the membership that is in effect.
@@ -276,7 +277,7 @@ impl Replica {
     async fn fresh_view(&self) -> Result<MembershipView, TryError> {
         // Wait until every member can store a change. A response alone does not show that: a new leader may have a
         // response before it knows how far the member's log reaches.
-        self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_follow(*node))).await
+        self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_store_membership(*node))).await
     }
 
     /// Like [`Replica::fresh_view`], but waits only until `suffices` accepts the view. After a timeout, it returns the

@@ -187,7 +187,7 @@ impl Replica {
         let raft = self.raft.clone();
         let disks = self.parts.disks.clone();
         // For monitoring and clients: some leader is within reach.
-        self.parts.peers.heard_leader();
+        self.parts.peers.note_leader_message();
         let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),

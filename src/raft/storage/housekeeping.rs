@@ -265,7 +265,7 @@ impl Housekeeping {
         let Parts { disks, leases, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         if !metrics.state.is_leader() {
-            disks.does_not_lead();
+            disks.forget_leadership();
             return;
         }
         let voters = Voters::of(&metrics.membership_config);

@@ -262,7 +262,7 @@ impl RaftNetworkV2<Types> for Connection {
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
         // A pre-vote begins a new campaign. With slow disks, that would end the last election before it can succeed.
-        if self.parts.syncs.may_delay_election() {
+        if self.parts.syncs.is_election_undecided() {
             return Err(unreachable("the last election may still wait for slow disks"));
         }
         self.ask_for_vote(messages::PRE_VOTE, request, option.hard_ttl()).await

@@ -142,7 +142,7 @@ impl MembershipView {
     }
 
     /// Check that a majority of these voters would respond, and store changes.
-    pub fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
+    pub fn must_have_working_majority(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         if voters.is_empty() {
             return Err(format!("{what} would leave the cluster without a voter").into());
         }
@@ -160,7 +160,7 @@ impl MembershipView {
 
     /// Whether the member can store the entry that changes the membership. A member with a full disk can do so too,
     /// because it has a reserve for such entries, but only if it lacks no earlier entry.
-    pub fn can_follow(&self, node: NodeId) -> bool {
+    pub fn can_store_membership(&self, node: NodeId) -> bool {
         self.ready.contains(&node) || (self.responding.contains(&node) && self.lags.get(&node) == Some(&0))
     }
 
@@ -170,7 +170,7 @@ impl MembershipView {
         // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that
         // a majority of the future voters can store the change itself.
         let is_blocked_already = !self.voters.have_majority(|node| self.ready.contains(&node));
-        let able_to_store_change = voters.iter().filter(|node| self.can_follow(**node)).count();
+        let able_to_store_change = voters.iter().filter(|node| self.can_store_membership(**node)).count();
         if ready > voters.len() / 2 || (is_blocked_already && able_to_store_change > voters.len() / 2) {
             return Ok(());
         }
@@ -267,7 +267,7 @@ impl MembershipView {
         }
         self.must_be_settled()?;
         // Without a majority, the entry of this change would wait in the log, and block all later changes.
-        self.must_live(&self.voters.all(), &format!("moving node {node}"))?;
+        self.must_have_working_majority(&self.voters.all(), &format!("moving node {node}"))?;
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
     }
 
@@ -317,7 +317,7 @@ impl MembershipView {
             let lag = self.lags.get(&node).map_or("everything".into(), |lag| format!("{lag} entries"));
             return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`").into());
         }
-        self.must_live(&self.voters_with(node, None), &format!("promoting node {node}"))
+        self.must_have_working_majority(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
     /// Check the removal of these members: either only voters, or only learners.
@@ -337,7 +337,7 @@ impl MembershipView {
         let remaining = &voters - nodes;
         let what = format!("removing node {}", listed(nodes));
         self.must_keep_data(&remaining, &what)?;
-        self.must_live(&remaining, &what)
+        self.must_have_working_majority(&remaining, &what)
     }
 
     /// The step that the leader should make now by itself, if there is one.
@@ -365,7 +365,7 @@ impl MembershipView {
         // Nobody sees the text of these refusals.
         let what = "this";
         let is_safe = self.must_be_promotable(node).is_ok()
-            && self.must_live(&after, what).is_ok()
+            && self.must_have_working_majority(&after, what).is_ok()
             && self.must_keep_data(&after, what).is_ok();
         is_safe.then_some(MembershipStep::Promote { node, instead })
     }
@@ -405,7 +405,7 @@ pub type Changes = ChangeMembers<NodeId, Member>;
 /// error may come from either step. `checked` is the entry of the membership for which the change was checked, and
 /// `now` is the entry of the current membership. If they are equal, nothing was changed. If they differ, the first
 /// step may have been made.
-pub fn why_not(
+pub fn to_member_error(
     error: RaftError<Types, ClientWriteError<Types>>,
     checked: Option<LogId>,
     now: Option<LogId>,

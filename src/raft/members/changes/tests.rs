@@ -159,7 +159,7 @@ fn the_outcome_of_a_change_that_may_have_been_made_is_unknown() {
     let forward = || ForwardToLeader::<Types>::new(2, Member::at("10.0.0.2:7700"));
     let mismatch = |expected| PreconditionFailed::LastMembershipLogIdMismatch { expected, actual: id(7) };
     let in_progress = || ChangeMembershipError::InProgress(InProgress { committed: checked, membership_log_id: id(7) });
-    let why = |error: ClientWriteError<Types>, now| why_not(RaftError::APIError(error), checked, now);
+    let why = |error: ClientWriteError<Types>, now| to_member_error(RaftError::APIError(error), checked, now);
     let elsewhere = MemberError::Failed(TryError::NotLeader { leader: None });
     assert_eq!(why(forward().into(), checked), elsewhere, "nothing was changed");
     assert_eq!(why(mismatch(checked).into(), id(7)), MemberError::InProgress, "another change was made");
