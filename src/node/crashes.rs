@@ -1,11 +1,14 @@
 //! Counts how often the node has ended in a row without being stopped.
 //!
-//! For example, the OOM killer ends the node every few minutes, and systemd starts it again after two seconds. No check
-//! of the cluster sees the node down. So each start leaves a mark, and an orderly stop removes it. A start that finds the
-//! mark follows a crash. Restarts for an upgrade or a reboot do not count, however many there are.
+//! For example, the OOM killer ends the node every few minutes, and systemd starts it again after two seconds. The node
+//! is down so briefly that `keelfs status` would never notice. So each start leaves a *mark* on disk, and an orderly
+//! stop removes the mark. A start that finds a mark therefore follows a crash. Restarts for an upgrade or a reboot are
+//! orderly, and do not count.
 //!
-//! The mark follows the process id in the file `lock`. That file has its block already, so a full disk does not matter.
-//! The mark is only a hint: it is not synced, other releases ignore it, and a missing or damaged mark counts as none.
+//! The mark is the text `COUNT SECONDS`: the crashes in a row before the start that wrote it, and the time of that
+//! start since 1970. It is stored in the file `lock`, behind the process id. That file has its disk block already, so
+//! the mark can be written on a full disk. The mark is only a hint: it is not synced, other releases ignore it, and a
+//! damaged mark counts as none.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -17,6 +20,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 const LOCK: &str = "lock";
 /// Where the mark begins in the file `lock`. The bytes before it are for the process id.
 const MARK_OFFSET: usize = 20;
+/// Each mark is padded with spaces to this length, so that it overwrites all of the previous mark.
 const MARK_BYTES: usize = 44;
 
 /// The crashes before this start.
@@ -31,7 +35,8 @@ impl Crashes {
     pub fn mark_start(data: &Path) -> Crashes {
         let now_seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let content = std::fs::read_to_string(data.join(LOCK)).unwrap_or_default();
-        let count = count_after(content.get(MARK_OFFSET..).unwrap_or_default(), now_seconds);
+        let last_mark = content.get(MARK_OFFSET..).unwrap_or_default();
+        let count = count_after(last_mark, now_seconds);
         write_mark(data, &format!("{count} {now_seconds}"));
         Crashes { count, started: Instant::now() }
     }
@@ -42,12 +47,13 @@ impl Crashes {
     }
 }
 
+/// Remove the mark, because the node stops in an orderly way.
 pub(super) fn mark_stop(data: &Path) {
     write_mark(data, "");
 }
 
-/// The number of crashes in a row for a start that finds this mark. A mark has the number of crashes before the start
-/// that wrote it, and the time of that start.
+/// The number of crashes in a row for a start that finds this mark. If the crashed process had started long enough ago
+/// to count as recovered, its crash is the first of a new row.
 fn count_after(mark: &str, now_seconds: u64) -> u64 {
     let Some((count, started)) = mark.trim().split_once(' ') else { return 0 };
     let Ok(count) = count.parse::<u64>() else { return 0 };

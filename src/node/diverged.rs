@@ -1,13 +1,15 @@
-//! The mark that keeps a node whose state has diverged from starting again.
+//! Keeps a node whose state has diverged from starting again.
 //!
-//! The wrong state may be in the node's newest snapshot. Without the mark, the node would serve it after a start, until
-//! the next comparison of the replicas.
+//! The nodes regularly compare hashes of their states. A node whose hash differs from that of the majority has
+//! *diverged*, and ends. Its newest Raft snapshot may contain the wrong state too, so after a restart the node would
+//! serve that state until the next comparison. Therefore the node leaves a *mark*: a file in its data directory, which
+//! contains the reason, and makes every start fail.
 
 use super::exit::{Exit, ExitError};
 use super::reserve::write_mark;
 use std::path::Path;
 
-/// The name of the mark in the data directory.
+/// The name of the mark in the data directory. It has nothing to do with fenced programs.
 const MARK: &str = "fenced";
 
 /// Mark this data directory as that of a diverged node.

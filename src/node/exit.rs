@@ -3,7 +3,8 @@
 use crate::log::StorageError;
 use std::fmt;
 
-/// Exit codes, for scripts and supervisors. After 2, 74, 75 and 78 a restart does not help; after any other it may.
+/// Exit codes, for scripts and supervisors. A restart does not help after `Usage`, `StorageFailed`, `Damaged` and
+/// `Setup`. After any other code it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {

@@ -1,7 +1,11 @@
 //! The errors that end a running node: a failed disk, a failed Raft, the end of a task that the node needs.
 //!
-//! The first reason wins. After a failed write nothing more may be acknowledged, so a separate thread ends the process
-//! within a second, even if another part of it hangs.
+//! Any part of the node reports such an error to [`Fatal`], which keeps the first one. `Node::run` waits for that
+//! error, and then calls [`exit_soon`]. After a failed write nothing more may be acknowledged, so a separate thread
+//! then ends the process within a second, even if another part of the process hangs.
+//!
+//! The removal of the node from its cluster is reported here too, with the code [`Exit::Done`]. It is the only reason
+//! after which the node stops in an orderly way.
 
 use super::diverged;
 use super::exit::{Exit, ExitError};
@@ -37,7 +41,7 @@ impl Fatal {
         log.on_failure(Box::new(move |error| fatal.report(ExitError::from(&*error))));
     }
 
-    /// Report the end of Raft.
+    /// Report the end of Raft. If the cause is a diverged state, also keep the directory `data` from starting again.
     pub(super) fn watch_replica(&self, replica: Replica, data: PathBuf) {
         let fatal = self.clone();
         tokio::spawn(async move {
@@ -65,17 +69,18 @@ impl Fatal {
         }
     }
 
-    /// Record the reason, if it is the first. While a removed node stops, a storage failure replaces the removal.
+    /// Record the reason, if it is the first. There is one exception: the disk may fail while a removed node stops. The
+    /// failure then replaces the removal as the reason.
     pub(super) fn report(&self, error: ExitError) {
         self.reason.send_if_modified(|reason| {
-            let counts = match reason {
+            let takes_effect = match reason {
                 None => true,
                 Some(known) => known.exit == Exit::Done && is_of_storage(&error),
             };
-            if counts {
+            if takes_effect {
                 *reason = Some(error);
             }
-            counts
+            takes_effect
         });
     }
 
@@ -89,13 +94,14 @@ impl Fatal {
         self.reason_that(is_of_storage).await
     }
 
-    /// Wait until there is a reason that counts.
-    async fn reason_that(&self, counts: impl Fn(&ExitError) -> bool) -> ExitError {
+    /// Wait until there is a reason for which `is_wanted` holds.
+    async fn reason_that(&self, is_wanted: impl Fn(&ExitError) -> bool) -> ExitError {
         let mut changes = self.reason.subscribe();
-        let has_reason = |reason: &Option<ExitError>| reason.as_ref().is_some_and(&counts);
+        let has_reason = |reason: &Option<ExitError>| reason.as_ref().is_some_and(&is_wanted);
         let found = changes.wait_for(has_reason).await.map(|reason| reason.clone());
         match found {
             Ok(Some(error)) => error,
+            // This cannot happen: `self` keeps the channel open, and the wait ends only with a reason.
             _ => std::future::pending().await,
         }
     }

@@ -8,6 +8,7 @@
 //! reserve         1 MiB, released so that a node can start on a full disk
 //! ledger          which certificates were issued by invitation, used and revoked
 //! witness         empty; only a witness has it
+//! superseded      why the node must not start again, if `keelfs recover` has replaced its cluster
 //! old-TIME/       the files of a node that this one has replaced, until the administrator deletes them
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node
 //! ```
@@ -40,7 +41,8 @@ const IDENTITY: &str = "identity.toml";
 const INCARNATION: &str = "incarnation";
 /// The beginning of the name of a directory with the files of a replaced node.
 const OLD_PREFIX: &str = "old-";
-/// XFS creates a file only if it could reserve space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
+/// The size of the file `reserve`. Deleting it must make room for a new file, and XFS creates a file only if there is
+/// space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// The arguments of [`DataDirectory::init`].
@@ -67,7 +69,8 @@ pub struct DataDirectory {
     pub instance: Uuid,
     /// The nodes to contact until the membership can be read from the log. At first the members that `init` was given.
     pub members: BTreeMap<NodeId, NodeAddress>,
-    /// The first membership has been written, or another node writes it.
+    /// In a new cluster, one node must write the first membership to the log. This is `false` only on that node, until
+    /// it has done so.
     pub bootstrapped: bool,
     /// The cluster has removed this node. It may never take part again.
     pub removed: bool,
@@ -109,19 +112,24 @@ impl DataDirectory {
             check_founders(node, &members)?;
         }
         DataDirectory::check_unused(&path)?;
+
+        // The directories that `make_private` creates survive a power failure only if their parents are synced.
         let parents = parents_to_change(&path)?;
         make_private(&path)?;
-        // Without this, a power failure could delete the whole directory.
         for parent in parents {
             sync_directory(&parent)
                 .map_err(|e| ExitError { exit: Exit::StorageFailed, ..failed("sync", &parent, &e) })?;
         }
-        // Only one node writes the first membership: two nodes could found two clusters with the same id.
-        let bootstrapped = joins || members.keys().next() != Some(&node);
+
+        // Only the founder with the lowest id writes the first membership. If two nodes did, they could found two
+        // clusters with the same id.
+        let is_lowest = members.keys().next() == Some(&node);
+        let bootstrapped = joins || !is_lowest;
         let instance = Uuid::new_v4();
         let directory = DataDirectory { path, cluster, node, instance, members, bootstrapped, removed: false };
         make_private(&directory.log())?;
         write_synced(&directory.path.join(INCARNATION), b"0\n")?;
+        // The identity comes last, because it marks the directory as initialised.
         directory.write_identity()?;
         Ok(directory)
     }
@@ -159,6 +167,7 @@ impl DataDirectory {
             // Only an empty directory can be removed, so a log with entries stays, and so do the files beside it.
             let was_log_empty = std::fs::remove_dir(path.join("log")).is_ok();
             if was_log_empty {
+                // A file is written under the extension `new`, and then renamed.
                 for file in [identity.with_extension("new"), incarnation.with_extension("new"), incarnation] {
                     let _ = std::fs::remove_file(file);
                 }
@@ -173,9 +182,13 @@ impl DataDirectory {
         let seconds = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let old = path.join(format!("{OLD_PREFIX}{seconds}"));
         let mut names = own_names(path).map_err(|e| failed("read", path, &e))?;
-        // The log goes first, so that no node starts from the rest. The identity goes last, because it names the
-        // cluster for another try.
-        names.sort_by_key(|name| (name != "log", name == IDENTITY));
+        // The move may be interrupted. The log is moved first, because no node starts without a log. The identity is
+        // moved last, because another attempt needs the cluster id in it.
+        names.sort_by_key(|name| match name.to_str() {
+            Some("log") => 0,
+            Some(IDENTITY) => 2,
+            _ => 1,
+        });
         DirBuilder::new().mode(0o700).create(&old).map_err(|e| failed("create", &old, &e))?;
         for name in names {
             let from = path.join(&name);
@@ -185,7 +198,7 @@ impl DataDirectory {
         Ok(old)
     }
 
-    /// Whether the node has met the cluster that replaces its own.
+    /// Whether the node has learnt that `keelfs recover` has replaced its cluster.
     pub(crate) fn is_superseded(&self) -> bool {
         superseded::check(&self.path).is_err()
     }
@@ -229,7 +242,8 @@ impl DataDirectory {
         Ok(DataDirectory { path: path.into(), cluster, node, instance, members, bootstrapped, removed })
     }
 
-    /// What the next start of this running node would lack, apart from the files in the log. `None`: nothing.
+    /// Check the files that the next start of this running node needs, apart from those in the log. Returns a message
+    /// if one is missing, or belongs to another node.
     pub(super) fn missing_file(&self) -> Result<Option<String>, ExitError> {
         let identity = self.path.join(IDENTITY);
         for file in [&self.path, &self.log(), &identity, &self.path.join(INCARNATION)] {
@@ -272,7 +286,7 @@ impl DataDirectory {
 
     /// Increment the number of starts, and return it. It is durable on return.
     pub fn count_start(&self) -> Result<u64, ExitError> {
-        self.sync_name();
+        self.sync_parent();
         let file = self.path.join(INCARNATION);
         let next = self.next_start()?;
         let number = format!("{next}\n");
@@ -301,12 +315,13 @@ impl DataDirectory {
         })
     }
 
-    /// Hold disk space in reserve, for the next start on a full disk.
+    /// Create the file `reserve`, unless it is complete. On a full disk, the next start deletes it to make room.
     pub fn fill_reserve(&self) {
         let reserve = self.path.join(RESERVE);
         if self.has_reserve() {
             return;
         }
+        // In a debug build, this reports a caller that would block the thread of the tasks.
         crate::telemetry::stalls::before_disk();
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
         let filled = file.and_then(|mut file| {
@@ -324,9 +339,10 @@ impl DataDirectory {
         self.path.join(RESERVE).metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES)
     }
 
-    /// Make the name of the directory durable before the node communicates: whoever created the directory may not have
-    /// synced its parent. The node may lack permission to read the parent; then it only logs a warning.
-    fn sync_name(&self) {
+    /// Whoever created the data directory may not have synced its parent, so a power failure could still delete the
+    /// directory, with the node's votes. Sync the parent before the node talks to others. The node may lack permission
+    /// to read the parent; then it only logs a warning.
+    fn sync_parent(&self) {
         let path = std::fs::canonicalize(&self.path).unwrap_or_default();
         if let Some(parent) = path.parent()
             && let Err(e) = sync_directory(parent)
@@ -350,6 +366,7 @@ impl DataDirectory {
             return Ok(());
         }
         members.insert(self.node, own_address);
+        // Until the cluster is founded, the directory must keep the founding members.
         if !self.bootstrapped || members == self.members || check_members(self.node, &members).is_err() {
             return Ok(());
         }
@@ -359,15 +376,16 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// The directory of this node at another address. Call [`DataDirectory::record_move`] to keep it.
+    /// A copy in which this node has another address. Nothing is written; [`DataDirectory::record_move`] does that.
     pub fn moved_to(&self, node_address: NodeAddress) -> DataDirectory {
         let mut members = self.members.clone();
-        // A node that had this address before has another one now.
+        // If another node is listed with this address, that record is stale: no two members share an address.
         members.retain(|_, other| *other != node_address);
         members.insert(self.node, node_address);
         DataDirectory { members, ..self.clone() }
     }
 
+    /// Record that the cluster has given this node another address.
     pub fn record_move(&mut self, node_address: NodeAddress) -> Result<(), ExitError> {
         let moved = self.moved_to(node_address);
         moved.write_identity()?;
@@ -386,9 +404,14 @@ impl DataDirectory {
         self.begin_cluster(Uuid::new_v4())
     }
 
-    /// Take this node into a new cluster that [replaces](lineage) its present cluster after the log entry `last`. If
-    /// the node has not run since it began such a cluster, it stays in that cluster.
+    /// For `keelfs recover`: take this node into a new cluster that [replaces](lineage) its present cluster. `last` is
+    /// the index of the last entry in the node's log.
+    ///
+    /// The command may be repeated, for example after an interruption. If the node has not run since the earlier
+    /// attempt, it keeps the cluster id that this attempt has made.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
+        // The id of a recovered cluster contains the index at which the old log ended. The recovery itself appends one
+        // entry, so a log that reaches further shows that the node has run.
         let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
         let is_repeated = has_just_recovered && self.members.len() == 1;
         let cluster = if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) };
@@ -433,8 +456,9 @@ fn check_members(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Resul
     }
 }
 
-/// Founding members must be numbered without gaps: the state machine takes an unused id below the highest for that of a
-/// removed node. A cluster founded again from some of its nodes would reject the others as removed.
+/// Founding members must be numbered from 1 without gaps. The state machine assumes that an unused id below the highest
+/// one belongs to a removed node. So a cluster that was founded again from nodes 1 and 3 would reject node 2 as
+/// removed.
 fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
     match (1..).zip(members.keys()).find(|(number, member)| number != *member) {
         None => Ok(()),
@@ -454,7 +478,7 @@ fn uninitialised(path: &Path) -> ExitError {
     ))
 }
 
-/// The names in a data directory, without what a new disk has, and what was [set aside](DataDirectory::set_aside).
+/// The names in a data directory, without `lost+found`, and without what was [set aside](DataDirectory::set_aside).
 fn own_names(path: &Path) -> std::io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -468,6 +492,7 @@ fn own_names(path: &Path) -> std::io::Result<Vec<OsString>> {
     Ok(names)
 }
 
+/// Create a directory and its missing ancestors, and let only its owner access it.
 fn make_private(path: &Path) -> Result<(), ExitError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|e| failed("create", path, &e))?;
     std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|e| failed("protect", path, &e))

@@ -1,7 +1,8 @@
-//! Keeps the node's [ledger](crate::net::keys::Ledger) of certificates equal to those of the other members, and on disk.
+//! Keeps the node's [ledger](crate::net::keys::Ledger) of certificates equal to those of the other members, and on
+//! disk.
 //!
 //! A revocation must reach every node, also without a majority, so the ledger is not part of the replicated state.
-//! Instead, each node asks all other members once a second for the entries that it lacks. For example, a certificate is
+//! Instead, each node asks all other members once a second for the records that it lacks. For example, a certificate is
 //! revoked at node 1 while node 3 is down. Node 3 asks the others when it starts, before it serves any client.
 
 use super::exit::ExitError;
@@ -20,7 +21,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a round waits for a member. A machine that is off delays the start of a node by so much.
+/// In a *round*, a node asks all other members once. This is how long it waits for their answers, and so how long a
+/// machine that is off delays the start of this node.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// How long a round waits if no member has answered in the round before: a large ledger needs longer on a slow link.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -29,14 +31,17 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) struct LedgerSync {
     node: NodeId,
     keys: Keys,
-    /// The node connects as a client, because the cluster may not have admitted this start yet.
+    /// How this task presents itself to the members: as a client. As a node it would need the cluster's admission,
+    /// which a starting node does not have yet.
     identity: Identity,
     resolver: Resolver,
+    /// The connection to each member that has answered when it was last asked.
     links: Mutex<BTreeMap<NodeId, Link>>,
 }
 
 impl LedgerSync {
-    /// Read the ledger, and learn what was revoked while the node was down. Call this before the node serves.
+    /// Read the ledger, and fetch what was revoked while the node was down. Call this before the node serves.
+    /// `incarnation` is the number of this start, from 1.
     pub(super) async fn open(directory: &DataDirectory, keys: Keys, incarnation: u64) -> Result<LedgerSync, ExitError> {
         keys.keep_ledger_in(&directory.path).map_err(|why| ExitError::setup(why.to_string()))?;
         let sync = LedgerSync {
@@ -46,7 +51,9 @@ impl LedgerSync {
             resolver: Resolver::default(),
             links: Mutex::default(),
         };
-        // Only the first start trusts the address in the directory. Later, the node may have been moved while it was down.
+        // The ledger also records which certificate is used at which address. At the first start, the address in the
+        // data directory is current. At a later start it may be stale, because the cluster may have changed the address
+        // while the node was down. Then `run` records the certificate, once the address is certain.
         if incarnation == 1 {
             sync.record_own_certificate(&directory.members);
         }
@@ -54,6 +61,7 @@ impl LedgerSync {
         Ok(sync)
     }
 
+    /// Until `stop`, save the ledger and ask the other members, once a second. Save it a last time at the end.
     pub(super) async fn run(self, replica: Replica, stop: CancellationToken) {
         let failures = Repeated::default();
         let rounds = async {
@@ -61,9 +69,11 @@ impl LedgerSync {
             loop {
                 self.save(&failures).await;
                 until_next(INTERVAL).await;
-                // Once the node has applied its own start, it has also applied all earlier moves, and so knows its address.
-                // Each round records the certificate again, because a reload can change it, and a move the address.
-                if replica.state().node_start(self.node) == Some(&replica.node_start()) {
+                // Each start is registered by a log entry. Once the node has applied the entry of this start, it has
+                // also applied all earlier changes of its address. Each round records the certificate again, because
+                // the certificate can be reloaded, and the address can change, while the node runs.
+                let is_address_current = replica.state().node_start(self.node) == Some(&replica.node_start());
+                if is_address_current {
                     self.record_own_certificate(&replica.member_addresses());
                 }
                 let is_answered = self.round(replica.member_addresses(), answer_time).await;
@@ -74,9 +84,12 @@ impl LedgerSync {
         self.save(&failures).await;
     }
 
+    /// Write the ledger to disk. `failures` keeps a lasting error from being logged at every round.
     async fn save(&self, failures: &Repeated) {
         if let Err(why) = self.keys.save_ledger().await {
-            failures.warn("", why);
+            // Warnings are grouped by their kind, and here all have the same kind.
+            let kind = "";
+            failures.warn(kind, why);
         }
     }
 
@@ -84,34 +97,36 @@ impl LedgerSync {
     /// that host revokes this certificate too.
     fn record_own_certificate(&self, members: &BTreeMap<NodeId, NodeAddress>) {
         if let Some(own) = members.get(&self.node) {
-            // A full ledger stops no node.
+            // This adds a record to the ledger in memory. If the ledger is full, the node continues without the record.
             let _ = self.keys.learn(Entry::Use { serial: self.keys.serial(), node: own.to_string() });
         }
     }
 
-    /// Ask all other members for their new entries. Returns whether any member has answered.
+    /// Ask all other members for their new records. Returns whether any member has answered.
     async fn round(&self, mut members: BTreeMap<NodeId, NodeAddress>, answer_time: Duration) -> bool {
         members.remove(&self.node);
         self.links.lock().retain(|node, _| members.contains_key(node));
         let deadline = Instant::now() + answer_time;
-        let asked = members.into_iter().map(|(node, name)| timeout(answer_time, self.learn_from(node, name, deadline)));
+        let asked = members.into_iter().map(|(node, name)| timeout(answer_time, self.fetch_from(node, name, deadline)));
         join_all(asked).await.contains(&Ok(true))
     }
 
-    /// Returns whether the member has answered.
-    async fn learn_from(&self, node: NodeId, name: NodeAddress, deadline: Instant) -> bool {
-        // This lookup continues in the background, also if it takes longer than the round.
+    /// Copy the records that this node lacks from one member. Returns whether the member has answered.
+    async fn fetch_from(&self, node: NodeId, name: NodeAddress, deadline: Instant) -> bool {
+        // The first call starts a DNS lookup in the background, which outlasts this round if it is slow. The second
+        // call waits for that lookup, unless an address is known already.
         let known = self.resolver.address(&name);
         let Some(address) = self.resolver.looked_up(&name).await.or(known) else { return false };
+
         let last_link = self.links.lock().remove(&node);
         let link = match last_link {
             Some(link) if link.address() == address => link,
             _ => Link::new(self.identity.clone(), address, Some(node), Purpose::Client),
         };
-        let learned = gossip::learn(&link, &self.keys, LedgerPart::All, deadline).await;
-        // A silent link is dropped. After a cut, a new connection works at once, while the old connection would wait for
-        // its next retransmission.
-        if let Err(GossipError::NoResponse(_)) = learned {
+        let fetched = gossip::learn(&link, &self.keys, LedgerPart::All, deadline).await;
+        // A link without a response is not kept. When a partition has ended, a new connection works at once, while the
+        // old connection would wait for its next TCP retransmission.
+        if let Err(GossipError::NoResponse(_)) = fetched {
             return false;
         }
         self.links.lock().insert(node, link);

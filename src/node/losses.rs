@@ -1,5 +1,7 @@
-//! Writes to the node's log when a mount with write-behind has lost changes. The mount's own log may be gone with its
-//! machine.
+//! Prints a warning on each node when a mount with write-behind has lost changes.
+//!
+//! Such a mount confirms changes before the cluster has them, so they are lost if its machine fails. The mount's own
+//! messages may then be gone too. But the state records each such loss, and this task reports the new records.
 
 use crate::fs::Loss;
 use crate::monitor::health::LossReport;
@@ -10,16 +12,17 @@ use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Log each loss since this node has started, and again when its mount has told the number of changes.
+/// Until `stop`, warn of each loss that has happened since this node started. If the mount later reports how many
+/// changes it has lost, the record of the loss changes, and the warning is repeated with that number.
 pub async fn log(replica: Replica, stop: CancellationToken) {
-    let running = Instant::now();
+    let started = Instant::now();
     let mut logged: Vec<Loss> = Vec::new();
     while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
-        // The clock may have been corrected since the start.
-        let started = SystemTime::now() - running.elapsed();
+        // Losses are dated by the wall clock. That clock may have been corrected, so the start is dated anew each time.
+        let start_time = SystemTime::now() - started.elapsed();
         let recorded: Vec<Loss> = replica.state().recorded_losses().cloned().collect();
         let new = recorded.iter().filter(|loss| !logged.contains(loss)).map(LossReport::from);
-        for report in new.filter(|report| report.time() >= started) {
+        for report in new.filter(|report| report.time() >= start_time) {
             tracing::warn!("{report}");
         }
         logged = recorded;

@@ -1,5 +1,9 @@
-//! A node's part in the membership. Each node registers its start and ends when it is rejected. The leader also
-//! completes membership changes, and records how far the logs of the nodes reach.
+//! The background tasks that concern the membership:
+//!
+//! * [`register_start`]: each node has its start recorded in the state.
+//! * `keep_identity`: each node copies the membership to its data directory, and ends if the members reject it.
+//! * [`maintain_membership`]: the leader completes changes of the membership, and records in the state how far the log
+//!   of each node reaches.
 //!
 //! The starts and the ends of the logs are recorded so that the cluster recognises a stale data directory. For example,
 //! the cluster has recorded that node 2 holds entry 900. If node 2 then starts from an old copy that ends at entry 500,
@@ -28,10 +32,10 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of one proposal to register a start.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the leader records how far the logs reach. A copy of a data directory that is less than this out of date
-/// is recognised only by the node that led when the copy was made.
+/// How often the leader records how far the logs reach. So the record misses a copy of a data directory that is less
+/// than this out of date. Only the node that led when the copy was made can recognise such a copy.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
-/// The time limit of one record.
+/// The time limit of one proposal to record how far the logs reach.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limit for the status of the peers.
@@ -42,8 +46,11 @@ pub async fn register_start(server: Server, replica: Replica, stop: Cancellation
     let node = replica.id();
     let start = replica.node_start();
     loop {
+        // If this node was removed, or a copy of it has started elsewhere, this rejects the process, and
+        // `keep_identity` ends it.
         replica.examine_itself();
-        if replica.state().node_start(node) != Some(&start) {
+        let is_registered = replica.state().node_start(node) == Some(&start);
+        if !is_registered {
             let command = Command::Node(NodeCommand::Start { node, start });
             stop.run_until_cancelled(server.propose_own(command, Instant::now() + PROPOSE_TIMEOUT)).await;
         }
@@ -54,9 +61,10 @@ pub async fn register_start(server: Server, replica: Replica, stop: Cancellation
     }
 }
 
-/// Until `stop`, record the membership in the data directory whenever it changes, and keep the disk reserve filled. If
-/// this node is rejected, end it; if it was removed, also record that. From here on only this function writes the
-/// node's identity.
+/// Until `stop`, keep the data directory up to date. If the members reject this node, end it.
+///
+/// While this task runs, nothing else may write `identity.toml`, because the task rewrites the whole file from its own
+/// copy, `directory`.
 pub(super) async fn keep_identity(
     replica: Replica,
     mut directory: DataDirectory,
@@ -70,6 +78,8 @@ pub(super) async fn keep_identity(
     }
 }
 
+/// Keep three things in the data directory up to date: the list of members, the file that marks a witness, and the file
+/// that reserves space for a start on a full disk.
 async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> Infallible {
     let mut last_members = BTreeMap::new();
     loop {
@@ -93,7 +103,8 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
     }
 }
 
-/// Record the members, and this node's own address if it has changed since `last_members`.
+/// Write the members to the data directory. `record_members` leaves this node's own address alone, so a change of that
+/// address since `last_members` is written separately.
 fn record_membership(
     directory: &mut DataDirectory,
     last_members: &BTreeMap<NodeId, NodeAddress>,
@@ -108,12 +119,15 @@ fn record_membership(
     compute(|| directory.record_members(members))
 }
 
-/// End the node. If it was removed, or its cluster was replaced, also record that in the data directory.
+/// End the node. A rejection has one of three causes: the cluster was replaced, the data directory is stale, or the
+/// node was removed. The first and the last are also recorded in the data directory, so that the node cannot start
+/// again.
 fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &Fatal) {
     if rejection.is_superseded() {
         return fatal.report(superseded::mark(&directory.path, &rejection.why));
     }
-    if !rejection.removed {
+    let is_stale = !rejection.removed;
+    if is_stale {
         return fatal.report(ExitError::new(Exit::Damaged, rejection.why));
     }
     if let Err(e) = directory.mark_removed() {
@@ -127,19 +141,20 @@ fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &
     ));
 }
 
-/// Until `stop`, do what the members need from a leader or a witness.
+/// Until `stop`, do the periodic work of a leader, and run the replica's background tasks for witnesses.
 pub async fn maintain_membership(replica: Replica, own: Identity, stop: CancellationToken) {
     tokio::join!(lead(&replica, &own, &stop), stop.run_until_cancelled(replica.tend_witnesses()));
 }
 
 /// While this node leads, complete membership changes, raise the format of the state and record the ends of the logs.
 async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
-    let mut log_ends = LogEndRecorder { last_attempt: Instant::now(), own_entry: LogIndex(0) };
+    let mut log_ends = LogEndRecorder { last_attempt: Instant::now(), last_record: LogIndex(0) };
     while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
         // Only the leader has a cluster time.
         if replica.cluster_time().is_none() {
             continue;
         }
+        // Make the next step of a change of the membership, if one is due.
         match stop.run_until_cancelled(replica.tend_members()).await {
             Some(Err(MemberError::Failed(TryError::NotLeader { .. }))) | Some(Ok(_)) => {}
             Some(Err(e)) => tracing::warn!("cannot change the membership: {e}"),
@@ -155,32 +170,38 @@ async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
 /// Lets the leader record, in the state, how far the log of each node reaches.
 struct LogEndRecorder {
     last_attempt: Instant,
-    /// The index of the last entry that this recorder has proposed, unless another entry came first.
-    own_entry: LogIndex,
+    /// The index that the last record has in the log, or 0 before the first record. A proposal does not return its
+    /// index, so this assumes that the record directly followed the applied entries. If another entry came between, the
+    /// index is too low, and the cluster does not count as idle.
+    last_record: LogIndex,
 }
 
 impl LogEndRecorder {
     async fn record_if_due(&mut self, replica: &Replica, own: &Identity) {
-        // In an idle cluster the last entry is such a record: do not add another.
-        let is_idle = replica.state().applied() == self.own_entry;
+        // A record is a log entry too, and so makes all logs longer. If nothing else has followed the last record, do
+        // not add another, or an idle cluster would write records for ever.
+        let is_idle = replica.state().applied() == self.last_record;
         if self.last_attempt.elapsed() < RECORD_INTERVAL || is_idle {
             return;
         }
         self.last_attempt = Instant::now();
-        let holds = holds_of_all(replica, own).await;
-        if holds.is_empty() {
+        let log_ends = advanced_log_ends(replica, own).await;
+        if log_ends.is_empty() {
             return;
         }
+
         let applied = replica.state().applied();
-        let proposed = replica.propose(Request::sessionless(Command::Node(NodeCommand::Holds(holds))), Bytes::new());
+        let command = Command::Node(NodeCommand::Holds(log_ends));
+        let proposed = replica.propose(Request::sessionless(command), Bytes::new());
         if let Ok(Ok(_)) = timeout(RECORD_TIMEOUT, proposed).await {
-            self.own_entry = LogIndex(applied.0.saturating_add(1));
+            self.last_record = LogIndex(applied.0.saturating_add(1));
         }
     }
 }
 
-/// How far the log of each node that responds reaches, where that is further than recorded.
-async fn holds_of_all(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
+/// Ask each node up to which index it *holds* the log, that is, has the committed entries on disk. Returns the answers
+/// that exceed what the state has recorded.
+async fn advanced_log_ends(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
     let own = NodeHolds { node: replica.id(), run: replica.node_start().run, upto: replica.holds() };
     let peers = ask_peers(identity, &replica.members()).await;
     let others = peers.into_iter().map(|peer| NodeHolds { node: peer.node, run: peer.run, upto: LogIndex(peer.holds) });

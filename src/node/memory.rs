@@ -1,8 +1,9 @@
 //! Memory limits. A node holds the names and attributes of all files in memory, so it fails when the tree outgrows its
 //! memory.
 //!
-//! The node logs a warning before that. If an allocation fails, it reports how much memory it needs. By default Linux
-//! overcommits memory and kills a process without warning; for that case there is only the earlier warning.
+//! The node helps the operator in two ways. [`watch`] logs a warning when the memory in use approaches a limit. And if
+//! an allocation fails, [`Allocator`] prints how much memory the node needs. Often only the warning appears, because by
+//! default Linux lets allocations succeed, and kills the process later.
 
 use crate::fs::{Answer, Query, State};
 use crate::proc;
@@ -22,11 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The memory to plan for each file (docs/performance.md), and for a node without files (docs/machines.md).
 const FILE_BYTES: u64 = 940;
 const BASE_BYTES: u64 = 400 << 20;
-/// How many times larger a state is in memory than as a snapshot, where a small file takes about 90 bytes.
+/// How many times larger a state is in memory than in a Raft snapshot, where a small file takes about 90 bytes.
 const SNAPSHOT_TIMES: u64 = 10;
 const MIB: u64 = 1 << 20;
 
-/// The memory that this node needs. 0: unknown, or this process is not a node.
+/// An estimate of the bytes that this node needs, for the message about a failed allocation. It is 0 before the first
+/// estimate, and in processes that are not nodes; the message then omits it.
 static NEEDED: AtomicU64 = AtomicU64::new(0);
 
 /// The system's allocator. Reports a failed allocation on standard error; the program then aborts.
@@ -39,12 +41,13 @@ impl Allocator {
         if !memory.is_null() {
             return memory;
         }
-        let is_explained = EXPLAINED.swap(true, Relaxed);
-        if !is_explained {
-            // This must not allocate.
+        let was_explained = EXPLAINED.swap(true, Relaxed);
+        if !was_explained {
+            // There is no memory to allocate, so the message is formatted in a buffer on the stack.
             let mut line = [0; 600];
             let mut rest = &mut line[..];
             let _ = write!(rest, "{}", FailedAllocation { bytes: bytes as u64, needed: NEEDED.load(Relaxed) });
+            // Writing has advanced `rest` to the unused end of the buffer.
             let unused = rest.len();
             let _ = std::io::stderr().write_all(&line[..line.len() - unused]);
         }
@@ -74,6 +77,7 @@ unsafe impl GlobalAlloc for Allocator {
 /// An allocation that has failed.
 struct FailedAllocation {
     bytes: u64,
+    /// The value of [`NEEDED`].
     needed: u64,
 }
 
@@ -95,7 +99,7 @@ impl fmt::Display for FailedAllocation {
     }
 }
 
-/// Estimate the memory that a node needs before it loads a snapshot of this size.
+/// Set the first estimate of the needed memory, from the size of the Raft snapshot that the node is about to load.
 pub fn expect(snapshot_bytes: u64) {
     NEEDED.store(BASE_BYTES + SNAPSHOT_TIMES * snapshot_bytes, Relaxed);
 }
@@ -109,7 +113,7 @@ fn needed(state: &State) -> u64 {
     BASE_BYTES + inodes * FILE_BYTES
 }
 
-/// Log a warning whenever the memory in use approaches a limit.
+/// Until `stop`, keep the estimate of the needed memory current, and log a warning whenever a limit comes close.
 pub async fn watch(replica: Replica, stop: CancellationToken) {
     let mut is_close = false;
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
@@ -118,7 +122,7 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
         let tightest = limits().into_iter().max_by_key(|limit| limit.used * 100 / limit.bytes.max(1));
         let was_close = is_close;
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
-        // Only the approach is logged, and not each check after it.
+        // Warn once when the limit comes close, and not at every check while it stays close.
         if let Some(limit) = tightest
             && is_close
             && !was_close
@@ -145,7 +149,8 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// Whether the use is close to the limit: from 90 % on, until it falls below 80 %.
+    /// Whether the use is close to the limit. It becomes close at 90 %, and stays close until it falls below 80 %.
+    /// `was_close` is the result of the previous check.
     pub fn is_close(&self, was_close: bool) -> bool {
         let tenths = if was_close { 8 } else { 9 };
         self.used * 10 >= self.bytes * tenths
@@ -154,33 +159,34 @@ impl Limit {
 
 fn limits() -> Vec<Limit> {
     let status = read_to_string("/proc/self/status").unwrap_or_default();
-    [address_space(&status), group(&status), machine()].into_iter().flatten().collect()
+    [address_space(&status), control_group(&status), machine()].into_iter().flatten().collect()
 }
 
 /// The limit of the address space. `status` is the text of `/proc/self/status`.
 fn address_space(status: &str) -> Option<Limit> {
     let bytes = getrlimit(Resource::As).current?;
-    Some(Limit { what: "address space, `ulimit -v`", used: kib(status, "VmSize:")?, bytes })
+    Some(Limit { what: "address space, `ulimit -v`", used: field_bytes(status, "VmSize:")?, bytes })
 }
 
 /// The memory of this machine, and how much of it all programs use.
 pub fn machine() -> Option<Limit> {
     let text = read_to_string("/proc/meminfo").ok()?;
-    let bytes = kib(&text, "MemTotal:")?;
-    let available = kib(&text, "MemAvailable:")?;
+    let bytes = field_bytes(&text, "MemTotal:")?;
+    let available = field_bytes(&text, "MemAvailable:")?;
     Some(Limit { what: "the whole machine", used: bytes.saturating_sub(available), bytes })
 }
 
-/// The limit of the control group, which systemd sets.
-fn group(status: &str) -> Option<Limit> {
+/// The limit of the control group, which systemd sets. Without a limit, `memory.max` holds the word `max`, which gives
+/// `None`.
+fn control_group(status: &str) -> Option<Limit> {
     let path = crate::cgroup::of(std::process::id())?;
     let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;
-    Some(Limit { what: "control group, MemoryMax=", used: kib(status, "VmRSS:")?, bytes })
+    Some(Limit { what: "control group, MemoryMax=", used: field_bytes(status, "VmRSS:")?, bytes })
 }
 
-/// The value of a line of a /proc file that gives it in KiB, in bytes. procfs would demand many other lines, which
-/// the emulated /proc of a container may lack.
-fn kib(text: &str, name: &str) -> Option<u64> {
+/// The bytes that a line such as `VmRSS: 1234 kB` gives in the text of a /proc file. The crate procfs is not used here:
+/// its parser demands many other lines, which the emulated /proc of a container may lack.
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
     let number = proc::field(text, name)?.split_whitespace().next()?;
     let kib: u64 = number.parse().ok()?;
     Some(kib << 10)

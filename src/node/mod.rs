@@ -2,16 +2,16 @@
 //!
 //! Each part needs the parts before it, so a start has a fixed order:
 //!
-//! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with the
-//!    same directory or port fails before it changes the log.
+//! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with
+//! the    same directory or port fails before it changes the log.
 //! 2. [`Claim::start`] counts the start, learns which certificates are revoked, and opens the log.
 //! 3. Raft and the listener start. Raft votes only after the other members have admitted this start.
 //! 4. In a new cluster, the node with the lowest id writes the first membership.
 //! 5. The background tasks start. So do the *front ends*, the status page and the cs733 protocol, which are clients of
 //!    the node in its own process.
 //!
-//! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft stops
-//! next. The listener stops last, because Raft needs it until then.
+//! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft
+//! stops next. The listener stops last, because Raft needs it until then.
 //!
 //! Deliberately absent: mounts. Programs must not notice that a node ends, so each mount is a separate process and a
 //! client of the cluster.
@@ -72,7 +72,8 @@ use uuid::Uuid;
 
 /// The version of this build; in the profile `dist` with the commit.
 pub const VERSION: &str = env!("KEELFS_VERSION");
-/// Enough open files for 5,000 clients, which is half of the most that a node accepts. With a lower limit, a node warns.
+/// The limit of open files below which a node warns. It suffices for 5,000 clients, half of the most that a node
+/// accepts.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
 /// The warning for a node that has a certificate, and also serves the cs733 protocol.
 pub const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: whoever reaches its port, such as \
@@ -117,7 +118,9 @@ pub struct Claim {
     listener: TcpListener,
     cs733: Option<TcpListener>,
     metrics: Option<monitor::Server>,
+    /// When the node defragments files.
     rewriting: Rewriting,
+    /// Becomes the token of the same name in [`Node`].
     stop_front_ends: CancellationToken,
 }
 
@@ -152,7 +155,10 @@ impl Claim {
         let lock = Arc::new(DirectoryLock::acquire(&directory.path)?);
         let (address, listener) = listen(&mut directory, &options).await?;
         let cs733 = match options.cs733_listen {
-            Some(address) => Some(bind(address, false, "the cs733 protocol", &directory).await?),
+            Some(address) => {
+                let with_ipv6 = false;
+                Some(bind(address, with_ipv6, "the cs733 protocol", &directory).await?)
+            }
             None => None,
         };
         if cs733.is_some() && options.keys.is_some() {
@@ -172,7 +178,8 @@ impl Claim {
         Claim { rewriting, ..self }
     }
 
-    /// Keep the directory locked until the process ends. The log's writer and the writer of a snapshot outlive the node.
+    /// Keep the directory locked until the process ends. The threads that write the log and Raft snapshots outlive the
+    /// [`Node`], and no other process may use the directory while they write.
     #[expect(clippy::mem_forget, reason = "the kernel releases the lock after the last thread")]
     pub(crate) fn lock_until_exit(&self) {
         std::mem::forget(self.lock.clone());
@@ -239,6 +246,7 @@ impl Claim {
             data: directory.path.clone(),
             _lock: lock,
         };
+
         node.start_listener(listener, address, ledger, &options);
         node.start_monitor(metrics, http);
         node.start_rewriter(rewriting);
@@ -271,7 +279,8 @@ impl Node {
         if let Some(ledger) = ledger {
             self.spawn_essential("the ledger task", stop, ledger.run(self.replica.clone(), stop.clone()));
         }
-        // An address that the operator has given stays, whatever the membership says.
+        // The cluster may change the node's address. Follow such a change, unless the operator has said where to
+        // listen.
         if options.listen.is_none() {
             let new_addresses = moved::AddressWatcher {
                 replica: self.replica.clone(),
@@ -295,9 +304,9 @@ impl Node {
             bootstrap(directory, &self.replica, &self.own, is_log_empty).await?;
         }
         let replica = &self.replica;
-        let identity =
+        let upkeep =
             members::keep_identity(replica.clone(), directory.clone(), self.fatal.clone(), self.stop_listener.clone());
-        self.spawn_essential("the data directory task", &self.stop_listener, identity);
+        self.spawn_essential("the data directory task", &self.stop_listener, upkeep);
 
         let stop = &self.stop_front_ends;
         self.spawn_essential("snapshots", stop, snapshots::run(replica.clone(), stop.clone()));
@@ -324,6 +333,7 @@ impl Node {
         }
     }
 
+    /// Start the task that defragments files while this node leads.
     fn start_rewriter(&self, mode: Rewriting) {
         let replica = self.replica.clone();
         let stop = self.stop_front_ends.clone();
@@ -375,6 +385,7 @@ impl Node {
         let mut signals = Signals::listen()?;
         tokio::select! {
             error = self.fatal.reason() => match error.exit {
+                // The cluster has removed this node. That is no failure, so the node stops as after a signal.
                 Exit::Done => tracing::warn!("{error}"),
                 _ => return Err(self.fail(error)),
             },
@@ -382,6 +393,7 @@ impl Node {
         }
         notify::stopping();
         tracing::info!("stopping; another signal ends the process at once");
+
         let fatal = self.fatal.clone();
         tokio::select! {
             () = self.stop() => Ok(()),
@@ -405,10 +417,11 @@ impl Node {
         }
     }
 
-    /// Recall what mounts have borrowed, stop the front ends, end the sessions, stop Raft, close the listener. Each step
-    /// has a time limit. The log stays open, and may be written, until the runtime ends.
+    /// Stop the node in an orderly way. Each step has a time limit. The log stays open, and may be written, until the
+    /// runtime ends.
     pub async fn stop(&mut self) {
-        // First, because the expiry task advances the time by which a holder counts as silent.
+        // Let mounts with write-behind send their queued changes. This wait gives up on a mount that has been silent
+        // for some cluster time. So it must precede the stop of the expiry task, whose ticks advance that time.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
@@ -472,7 +485,7 @@ fn unencrypted(address: SocketAddr, advice: &str) -> ExitError {
     ))
 }
 
-/// Fails for the certificate of a client, which the node's peers would not accept.
+/// Fails if the node was given the certificate of a client, which its peers would not accept.
 pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
         None | Some(Role::Node) => Ok(()),
@@ -483,11 +496,13 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     }
 }
 
-/// Listen at the address of the node. If this fails, the node may have been moved while it was down.
+/// Listen at the address of the node. If this fails, the cluster may have changed that address while the node was down.
+/// Then ask the other members for the new address, listen there, and record it.
 async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<(SocketAddr, TcpListener), ExitError> {
     let address = listen_address(directory, options)?;
     let bind_error = match bind_for_peers(address, directory, options).await {
         Ok(listener) => return Ok((address, listener)),
+        // The operator has chosen this address, so no other one is tried.
         Err(error) if options.listen.is_some() => return Err(error),
         Err(error) => error,
     };
@@ -531,15 +546,17 @@ async fn bind(
     })
 }
 
-/// Returns the log, and the identity of this start, which includes the end of that log.
+/// Open the log. Also returns the identity with which this start asks the other members for admission. That identity
+/// includes the end of the log, by which the members recognise a stale data directory.
 async fn open_log_of_start(
     directory: &DataDirectory,
     keys: Option<Keys>,
     incarnation: u64,
 ) -> Result<(Log, Identity), ExitError> {
     let (run, opening_run) = Uuid::new_v4().as_u64_pair();
-    // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
-    // requests have a run of their own, and a log end that admission always accepts.
+    // If entries are damaged, opening the log fetches them from peers, and so already needs an identity. The end of the
+    // log is not known yet. So this provisional identity has `u64::MAX` for it, which admission always accepts, and a
+    // random `run` of its own, which tells it from the final identity.
     let opening = Start { instance: directory.instance, incarnation, run: opening_run, log_end: u64::MAX };
     let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
     let log = open_log(directory, own.clone()).await?;
@@ -550,7 +567,7 @@ async fn open_log_of_start(
     Ok((log, Identity { start, ..own }))
 }
 
-/// Open the log. Damaged entries that no snapshot covers are fetched from the other nodes.
+/// Open the log. Damaged entries that no Raft snapshot covers are fetched from the other nodes.
 async fn open_log(directory: &DataDirectory, own: Identity) -> Result<Log, ExitError> {
     let path = directory.log();
     let members = directory.members.clone();
@@ -586,7 +603,7 @@ async fn bootstrap(
         check_not_founded(directory, own).await?;
         tokio::select! {
             founded = replica.initialize(directory.members.clone()) => founded.map_err(|e| with_exit_code(&e, "found the cluster"))?,
-            // The data directory task sees the rejection too, and ends the node.
+            // The members have rejected this node. `members::keep_identity`, which starts next, will end it.
             _ = replica.admission().rejected() => return Ok(()),
         }
         tracing::info!("founded cluster {} with {} members", directory.cluster, directory.members.len());

@@ -1,11 +1,11 @@
 //! What a node does when the cluster changes its address (`keelfs member move`).
 //!
-//! A running node listens at the new address as well. It keeps the old one until its next start, because mounts may
-//! still use it.
+//! If the node is running, [`AddressWatcher`] sees the change in the membership, and listens at the new address as
+//! well. The node keeps the old address until its next start, because mounts may still use it.
 //!
-//! A node that was down has the old address in its data directory, and usually its machine no longer has that address.
-//! Then the node asks the other members for the new one. Only they can know it: the change is not in the node's own log
-//! yet.
+//! If the node is down, its data directory keeps the old address, and its log lacks the change. Usually its machine no
+//! longer has that address, so the next start cannot listen there. The starting node then asks the other members for
+//! its new address, with [`new_address`].
 
 use super::identity::DataDirectory;
 use crate::net::{Identity, Keys, NodeAddress};
@@ -37,8 +37,9 @@ pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Opti
         let roster = client.roster(deadline).await.ok()?;
         roster.nodes.get(&directory.node)?.member.address.parse().ok()
     });
-    // A member that has not heard of the change still has the old address.
-    join_all(asked).await.into_iter().flatten().find(|node_address| Some(node_address) != own)
+    // A member that has not applied the change still reports the old address, so any other answer is the new one.
+    let answers = join_all(asked).await;
+    answers.into_iter().flatten().find(|node_address| Some(node_address) != own)
 }
 
 /// Listens at the addresses that a node gets while it runs.
@@ -55,7 +56,7 @@ pub struct AddressWatcher {
 impl AddressWatcher {
     pub async fn run(mut self, stop: CancellationToken) {
         let mut servers = JoinSet::new();
-        // The last address whose failure was logged.
+        // A failure to listen is retried at every poll, but logged only once for each address.
         let mut reported = None;
         while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
             let Some(node_address) = self.replica.own_address() else { continue };
@@ -67,14 +68,16 @@ impl AddressWatcher {
                     tracing::info!("the address of this node is {node_address} now: listening there too");
                     servers.spawn(self.handler.clone().serve(listener, self.own.clone(), stop.clone()));
                 }
-                // It may be the address of a router that forwards to this machine.
+                // This need not be a fault: the address may be that of a router, which forwards to this machine.
                 Err(why) if reported.as_ref() != Some(&node_address) => {
                     tracing::info!("the others know this node as {node_address}, and it cannot listen there: {why}");
                     reported = Some(node_address);
                 }
+                // The failure for this address is logged already.
                 Err(_) => {}
             }
         }
+        // `stop` ends the servers too. Wait for them.
         while servers.join_next().await.is_some() {}
     }
 
@@ -90,8 +93,8 @@ impl AddressWatcher {
     }
 }
 
-/// Whether a node that listens at these addresses can be reached at `node_address`. For a name, the port decides: the
-/// machine may look up its own name differently than others do.
+/// Whether a node that listens at these addresses can be reached at `node_address`. If that is a host name, only the
+/// ports are compared, because this machine may resolve its own name to another IP address than other machines do.
 fn covers(listening: &[SocketAddr], node_address: &NodeAddress) -> bool {
     let is_same_ip = |at: &SocketAddr| match node_address {
         NodeAddress::At(address) => at.ip().is_unspecified() || at.ip() == address.ip(),

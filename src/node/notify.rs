@@ -23,7 +23,7 @@ pub fn is_wanted() -> bool {
     std::env::var_os(SOCKET).is_some()
 }
 
-/// Says that the service can be used, after its start or after a reload.
+/// Says that the service can be used, after its start or after a reload. The empty status clears an earlier one.
 pub fn ready() {
     send("READY=1\nSTATUS=");
 }

@@ -1,21 +1,22 @@
 //! The disk space that a data directory holds in reserve, and the marks that may need that space.
 //!
-//! A node that has diverged, or whose cluster was replaced, leaves a *mark*: a file that refuses the next start. The
-//! mark must be written on a full disk too, and so must the number of each start. So the node keeps a file that it can
-//! delete to make room.
+//! A node whose state has diverged, or whose cluster was replaced by `keelfs recover`, must not start again. So it
+//! leaves a *mark*: a file whose existence makes every start fail. The node must be able to write the mark on a full
+//! disk too. The same holds for the file `incarnation`, which each start rewrites. So the node keeps the *reserve*, a
+//! file that it deletes to make room. A background task creates the reserve again as soon as there is space.
 
 use crate::log::is_full;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// A file whose space is for marks, and for the next start, on a full disk.
+/// The name of the reserve in the data directory.
 pub(super) const RESERVE: &str = "reserve";
-/// How often writing the mark is tried on a full disk. The released reserve can be filled again before the mark is
-/// written.
+/// How often a write is tried on a full disk. One retry is not enough, because the background task may take the freed
+/// space for a new reserve before the retry.
 const TRIES: usize = 4;
 
-/// Create a file that refuses the next start. It is written in place, because an empty file refuses the start too. A
-/// failure is only logged, because the node ends in any case.
+/// Create the mark `name`, with the reason `why` as its content. A crash may leave the file empty, which does no harm:
+/// an empty mark makes a start fail too. A failure to write is only logged, because the node ends in any case.
 pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     let path = data.join(name);
     let write = || {
@@ -29,17 +30,17 @@ pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     }
 }
 
-/// Release the disk space that this data directory holds in reserve. Fails if there is none.
+/// Delete the reserve, to free its space. Fails if there is no reserve.
 pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
     std::fs::remove_file(data.join(RESERVE))?;
     crate::durable::sync_name(&data.join(RESERVE))
 }
 
-/// Write, and release the reserve if the disk is full.
+/// Call `write` up to [`TRIES`] times while it finds the disk full, and delete the reserve before each retry.
 fn with_reserve(data: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     for _ in 1..TRIES {
         match write() {
-            // The release fails while the reserve is being filled again; the next try may find the reserve.
+            // There may be no reserve at this moment. That error is ignored: there may be one again after the next try.
             Err(e) if is_full(&e) => _ = release_reserve(data),
             done => return done,
         }

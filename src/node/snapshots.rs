@@ -1,7 +1,8 @@
-//! What the leader does for snapshots: it runs their schedules, and deletes scheduled snapshots while the disks are full.
+//! What the leader does for the snapshots of the tree: it takes them on schedule, and deletes some on full disks.
 //!
-//! The state machine has no clock, and does not know the disks. So the leader looks four times a second, and proposes a
-//! command when a schedule is due, or when the disks have stayed full for [`FULL_RECLAIM_TIME`].
+//! The state machine has no clock, and does not know how full the disks are. So the leader checks four times a second.
+//! If a schedule is due, the leader proposes a snapshot. If the disks have stayed full for [`FULL_RECLAIM_TIME`], it
+//! proposes to delete the oldest scheduled snapshots, because snapshots keep the data of deleted files on disk.
 
 use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
 use crate::raft::pauses::until_next;
@@ -19,6 +20,7 @@ const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 /// While this node leads, propose what snapshots need, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
+    // Since when this node, as the leader, has seen the disks full without a break.
     let mut full_since = None;
     let work = async {
         loop {
@@ -32,6 +34,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
                 let since = *full_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= FULL_RECLAIM_TIME {
                     delete_oldest(&replica).await;
+                    // If the disks stay full, the next deletion waits for the whole time again.
                     full_since = None;
                 }
             } else {
@@ -47,7 +50,9 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
     let schedules = replica.state().due_schedules(now);
     for schedule in schedules {
         if let Some(name) = name_at(&schedule, SystemTime::now()) {
-            propose(replica, SnapshotCommand::RunSchedule { schedule, name, verdict: Verdict::default() }).await;
+            // The verdict says whether the snapshot fits. It is a placeholder here, which the replica fills in.
+            let verdict = Verdict::default();
+            propose(replica, SnapshotCommand::RunSchedule { schedule, name, verdict }).await;
         }
     }
 }
@@ -68,8 +73,9 @@ async fn propose(replica: &Replica, command: SnapshotCommand) {
     let _ = timeout(PROPOSAL_TIME, replica.propose(request, Bytes::new())).await;
 }
 
-/// The name of a scheduled snapshot, such as `hourly-20261228-140000`. It has no colon, because tar and rsync would take
-/// the part before a colon for the name of a machine.
+/// The name of a scheduled snapshot, such as `hourly-20261228-140000`. It has no colon, because tar and rsync would
+/// take the part before a colon for the name of a machine.
+/// `None`: the result is not a valid file name.
 fn name_at(schedule: &Name, time: SystemTime) -> Option<Name> {
     let time = time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_TIME);
     let rfc3339 = humantime::format_rfc3339_seconds(time).to_string();

@@ -1,8 +1,9 @@
 //! Whether the node could go on writing, and start again.
 //!
-//! A running node needs few of its files, so it works on after they were deleted, or after the disk has run out of inodes.
-//! It fails only at its next segment or its next start, and by then the owner may have stopped another node. So the node
-//! looks at its data directory whenever somebody asks for its metrics. It writes nothing for that.
+//! A running node opens few of its files again. So it does not notice if somebody deletes them, or if the disk runs out
+//! of inodes. It fails only when it creates its next segment, or at its next start. By then the operator may have
+//! stopped another node, and the majority is lost. To warn earlier, the node checks its data directory whenever
+//! somebody asks for its metrics. The check writes nothing.
 
 use super::identity::DataDirectory;
 use crate::log::Log;
@@ -11,7 +12,8 @@ use crate::monitor::metrics::StorageFault;
 use crate::text::plain;
 use rustix::fs::{Access, access, statvfs};
 
-/// With fewer free bytes, a lack of inodes only follows from the lack of blocks, as on XFS and ZFS.
+/// A disk with less free space counts as full. XFS and ZFS make inodes from free blocks, so when they are full, they
+/// also report a lack of inodes. That lack is no fault of its own, and is not reported here.
 const FULL_BYTES: u64 = 64 << 20;
 
 /// Finds the first fault of the data directory. May wait for the disk.
@@ -27,6 +29,7 @@ pub(super) fn check(directory: &DataDirectory, log: &Log) -> Result<(), StorageF
     check_writable(directory).map_err(StorageFault::Unusable)
 }
 
+/// Fails if the node could not create a file in the data directory, or in the directory of the log.
 fn check_writable(directory: &DataDirectory) -> Result<(), String> {
     for path in [directory.path.clone(), directory.log()] {
         let cannot_write = |why| format!("cannot write in {}: {}", path.display(), plain(&why));

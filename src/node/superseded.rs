@@ -1,14 +1,16 @@
-//! The mark that keeps a node from starting again after it has met the cluster that replaces its own.
+//! Keeps a node from starting again after it has learnt that its cluster was replaced.
 //!
 //! `keelfs recover` makes a new cluster from one node after the majority was lost. If the lost nodes return after all,
-//! they still have the old files. Without the mark, a majority of them would serve these files again whenever the new
-//! cluster is out of reach.
+//! they still have the old files, and a majority of them could serve these files whenever the new cluster is out of
+//! reach. So an old node that has once met the new cluster ends, and leaves a *mark*: a file in its data directory,
+//! which contains the reason, and makes every start fail.
 
 use super::exit::{Exit, ExitError};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+/// The name of the mark in the data directory.
 const SUPERSEDED: &str = "superseded";
 
 /// Mark this data directory, and return the error with which the node ends.
@@ -17,7 +19,7 @@ pub(super) fn mark(data: &Path, why: &str) -> ExitError {
     error(data, why)
 }
 
-/// Fails if this data directory has the mark, also if it cannot be read.
+/// Fails if this data directory has the mark, or if an error hides whether it has.
 pub(super) fn check(data: &Path) -> Result<(), ExitError> {
     match fs::read(data.join(SUPERSEDED)) {
         Ok(why) => Err(error(data, &String::from_utf8_lossy(&why))),

@@ -1,11 +1,12 @@
-//! A file in the data directory says that its node is a witness. Commands can then tell this without the cluster, and
-//! without an intact log.
+//! An empty file in the data directory says that its node is a witness. Subcommands that inspect the directory can
+//! then recognise a witness without asking the cluster, and even if the log is damaged.
 
 use std::io;
 use std::path::Path;
 
 const FILE: &str = "witness";
 
+/// Whether `data` is the data directory of a witness.
 pub fn is_marked(data: &Path) -> bool {
     data.join(FILE).exists()
 }

@@ -1,7 +1,8 @@
 //! When entries were committed, as this node has seen it on its own monotonic clock.
 //!
 //! The leader needs two facts from that. The time since the last entry says when the next tick is due. And the time
-//! without a *break* in the commits says whether clients were able to renew their sessions.
+//! since the last *break* says whether clients were able to renew their sessions. A break is a time of at least
+//! [`COMMIT_BREAK_TIME`] without a commit. Between breaks, the commits are *steady*.
 //!
 //! For example, the network is cut for a minute, and afterwards the same node leads again. Its cluster time has
 //! continued, so the deadlines of all sessions have passed, although no client could have renewed its session. This
@@ -16,7 +17,8 @@ use tokio::time::{Instant, timeout};
 
 /// How often the leader looks at the state.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How much longer the lifetime of a session is than [`ALL_RENEWED_TIME`].
+/// A leader ends sessions once the commits have been steady for [`ALL_RENEWED_TIME`]. After a downtime of the whole
+/// cluster, it waits for this time in addition, so that each client has the full lifetime of a session to return.
 const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(ALL_RENEWED_TIME);
 
 /// What this node has seen of the committed entries.
@@ -25,8 +27,7 @@ pub struct Commits {
     pub last_stamp: ClusterTime,
     /// When this node first saw that cluster time.
     pub last_seen_at: Instant,
-    /// When the last break ended. After a downtime of the whole cluster this is [`GRACE`] later, so that each client has
-    /// the full lifetime of a session to return.
+    /// When the last break ended. After a downtime, this is set to [`GRACE`] in the future.
     pub steady_since: Instant,
 }
 
@@ -35,20 +36,22 @@ impl Commits {
         Commits { last_stamp: ClusterTime(0), last_seen_at: now, steady_since: now }
     }
 
-    /// Take note of the cluster time of the last applied entry.
+    /// Call this at each check, with the cluster time of the last applied entry. A changed value shows a new commit.
     pub fn observe(&mut self, last_stamp: ClusterTime, now: Instant) {
         if self.time_since_last(now) >= COMMIT_BREAK_TIME {
+            // This is a break. `max` keeps a time in the future, which a downtime has set.
             self.steady_since = self.steady_since.max(now);
         }
         if last_stamp != self.last_stamp {
-            self.observe_jump(last_stamp, now);
+            self.detect_downtime(last_stamp, now);
             self.last_stamp = last_stamp;
             self.last_seen_at = now;
         }
     }
 
-    /// If cluster time has advanced more than real time since the last entry, the cluster was down in between.
-    pub fn observe_jump(&mut self, time: ClusterTime, now: Instant) {
+    /// Compare the cluster time `time` with that of the last entry. If it has advanced much more than this node's
+    /// clock, a leader has added a downtime of the cluster to it, and the clients need [`GRACE`] to return.
+    pub fn detect_downtime(&mut self, time: ClusterTime, now: Instant) {
         let advance = Duration::from_nanos(time.0.saturating_sub(self.last_stamp.0));
         if advance >= self.time_since_last(now) + COMMIT_BREAK_TIME {
             self.steady_since = now + GRACE;

@@ -1,11 +1,13 @@
 //! How often the leader proposes a tick. Each tick is a synced write on every node, so an idle cluster makes few.
 //!
-//! A mount is *idle* while its session holds nothing. A cluster is idle while all its sessions belong to live, idle
-//! mounts, and no file expires soon. Up to [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second.
+//! A mount is *idle* while its session holds nothing, such as a lock or a delegation. Such a mount renews its session
+//! seldom. A cluster is idle while all its sessions belong to live, idle mounts. Up to [`IDLE_SILENCE_MAX`] may then
+//! pass between two ticks, instead of a second. Two things make the ticks more frequent again:
 //!
-//! A new leader of an idle cluster learns from the other nodes how much time has passed since the last entry
-//! (`raft::members::downtime`). Only a node that has got that entry without delay knows this. So a tick follows whenever
-//! a member has caught up.
+//! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
+//! * A member has caught up. When the leader of an idle cluster fails, its successor asks the other nodes how much time
+//!   has passed since the last entry (`raft::members::downtime`). A member that got that entry late cannot know this.
+//!   So the leader proposes a tick, which that member gets without delay.
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
@@ -14,18 +16,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The remaining time of a file is shown as of the last entry. With so many ticks in that time, it is too high by at most
-/// a thousandth.
+/// The interval between ticks is at most the remaining time of the next file to expire, divided by this number. So the
+/// remaining time that users see is too high by at most a thousandth.
 const TICKS_PER_REMAINING_TIME: u32 = 1000;
 
-/// What this node has seen of idle sessions, and of the members that could time an idle period.
+/// What this node has seen at its periodic checks: which sessions were idle, and which members were up to date.
 #[derive(Default)]
 pub struct IdleSessions {
     /// Each existing session that was seen idle.
     sessions: BTreeMap<SessionId, LastIdle>,
-    /// The members that had caught up at the last check.
+    /// The members that responded and had the whole log at the last check.
     up_to_date: BTreeSet<NodeId>,
-    /// The cluster time of the state when a member last caught up. Until the next entry, a tick is due.
+    /// The cluster time of the last entry at the moment when a member last caught up. While that entry is still the
+    /// last one, the cluster ticks as if it were not idle.
     caught_up_at: Option<ClusterTime>,
 }
 
@@ -37,7 +40,9 @@ struct LastIdle {
 }
 
 impl IdleSessions {
-    /// `up_to_date` is empty unless this node leads. So a new leader ticks too, which starts its clock.
+    /// Call this at each check. `up_to_date` are the members that respond and have the whole log; a follower passes an
+    /// empty set. So to a new leader all members seem to have just caught up, and it proposes a tick. That first entry
+    /// starts the new leader's cluster time.
     pub fn observe(&mut self, state: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
         for (session, renewed) in state.sessions_that_may_idle() {
             self.sessions.insert(session, LastIdle { at: now, renewed });
@@ -51,17 +56,20 @@ impl IdleSessions {
         self.up_to_date = up_to_date;
     }
 
-    /// When the session was last seen idle. `None`: it has not been idle since the renewal at `renewed`.
+    /// When the session was last seen idle. `renewed` is the cluster time of its latest renewal. `None`: the session
+    /// has not been idle since then.
     pub fn idle_until(&self, session: SessionId, renewed: ClusterTime) -> Option<Instant> {
         let last = self.sessions.get(&session)?;
         (last.renewed == renewed).then_some(last.at)
     }
 
-    /// How long the log may stay without an entry.
+    /// How long the log may stay without an entry. `time` is the current cluster time.
     pub fn tick_interval(&self, state: &State, time: ClusterTime) -> Duration {
         let between = |from: ClusterTime, to: ClusterTime| Duration::from_nanos(to.0.saturating_sub(from.0));
+        // An idle mount that has not renewed its session for so long may have failed.
         let live_and_idle =
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
+        // Older formats of the state do not allow idling.
         let is_cluster_idle = state.allows_idling() && live_and_idle.count() == state.session_count();
         let has_member_caught_up = self.caught_up_at == Some(state.cluster_time());
         if !is_cluster_idle || has_member_caught_up {

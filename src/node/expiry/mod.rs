@@ -9,10 +9,12 @@
 //! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
 //!   entry's own stamp decides again. So a deadline never takes effect before its cluster time. Usually it takes effect
 //!   within one poll interval; a failover or a delegation of the file adds to that.
-//! * While there is a deadline, a cluster without changes gets ticks: entries that only advance cluster time. A new leader
-//!   continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//! * While there is a deadline, a cluster without changes gets ticks: entries that only advance cluster time. A new
+//!   leader continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//! * An inode cannot expire while it is delegated to a mount. The `Expire` is then refused, and the cluster *recalls*
+//!   the delegation: it asks the mount to return it. [`run`] proposes the expiry again when the delegation has ended.
 //!
-//! Cost: one entry a second while there is any deadline, unless the cluster is idle.
+//! Cost: one tick a second while there is any deadline. An idle cluster needs fewer.
 //!
 //! | file | question |
 //! |---|---|
@@ -61,6 +63,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     let mut idle = IdleSessions::default();
     // The delegations that have blocked an expiry, and that the cluster is recalling for it.
     let mut recalled = BTreeSet::new();
+    // Whether the last batch was full, so that the next check must follow without a pause.
     let mut may_be_more_due = false;
     loop {
         if !may_be_more_due {
@@ -68,17 +71,22 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         }
         may_be_more_due = false;
 
-        // Cluster time must be read first: the process may be paused between any two of these reads.
+        // The process may be suspended between any two of these reads. Cluster time is read first, so that it is never
+        // newer than the state and the local time with which it is compared.
         let leaders_time = replica.cluster_time();
         let state = replica.state();
         let now = Instant::now();
+
+        // Followers observe the commits and the idle sessions too, because they may become the leader.
         commits.observe(state.cluster_time(), now);
         let Some(time) = leaders_time else {
+            // This node does not lead, so it does not know which members are up to date, and proposes nothing.
             idle.observe(&state, BTreeSet::new(), now);
             continue;
         };
         idle.observe(&state, replica.members_up_to_date(), now);
-        commits.observe_jump(time, now);
+        // After a downtime, the leader's cluster time has jumped ahead before any entry shows that.
+        commits.detect_downtime(time, now);
 
         let commands = match due(&state, time, &commits, &idle, now, || !replica.are_disks_full()) {
             Due::Nothing => continue,
@@ -86,6 +94,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
             Due::Commands(commands) => commands,
         };
         drop(state);
+
         let is_full_batch = commands.len() == BATCH_MAX;
         let proposing = commits.observe_during(propose(&replica, commands, &mut recalled), last_stamp);
         let are_all_applied = stop.run_until_cancelled(proposing).await == Some(true);
@@ -93,8 +102,8 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     }
 }
 
-/// Wait for the next check. A recalled delegation that ends cuts the pause short: its holder will soon borrow the files
-/// again, so the expiry must be proposed before that.
+/// Wait for the next check, or only until one of the `recalled` delegations has ended. The mount that had the
+/// delegation will soon ask for a new one, so the expiry must be proposed before that.
 async fn pause(replica: &Replica, recalled: &mut BTreeSet<LogIndex>) {
     let has_recalled = !recalled.is_empty();
     tokio::select! {
@@ -109,7 +118,8 @@ async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIn
     let mut applied = replica.applied();
     loop {
         let count_before = delegations.len();
-        delegations.retain(|delegation| replica.state().is_recalled(*delegation).is_some());
+        let still_exists = |delegation: &LogIndex| replica.state().is_recalled(*delegation).is_some();
+        delegations.retain(still_exists);
         if delegations.len() < count_before {
             return Some(());
         }
@@ -118,6 +128,7 @@ async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIn
 }
 
 /// What to propose at the cluster time `time`: the expiries and ends of sessions that are due, or else perhaps a tick.
+/// `has_space` tells whether the disks of the cluster have space left.
 fn due(
     state: &State,
     time: ClusterTime,
@@ -145,7 +156,8 @@ fn due(
 }
 
 /// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns
-/// whether all of them were applied. Adds the delegations that have blocked a command to `recalled`.
+/// whether all of them were applied; a refused command counts as applied. If a delegation was the reason for a refusal,
+/// it is added to `recalled`.
 async fn propose(replica: &Replica, commands: Vec<Command>, recalled: &mut BTreeSet<LogIndex>) -> bool {
     let proposals = commands.into_iter().map(|command| replica.propose(Request::sessionless(command), Bytes::new()));
     let Ok(results) = timeout(BATCH_TIMEOUT, join_all(proposals)).await else {

@@ -3,15 +3,19 @@
 //! A session has a deadline, which its client renews with each sign of life. The end of a session releases its locks,
 //! so a live client must not lose its session.
 //!
-//! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
-//! cluster time may continue at a leader that stays. So a session is ended only after entries were committed without a
-//! break for [`ALL_RENEWED_TIME`], or for the session's own lifetime if its client has chosen one.
-//! Cost: after a break, the locks of a dead mount are held for that much longer.
+//! Decision: a session ends only if its client could have renewed it. While there is no majority, no renewal is
+//! committed, but the leader's cluster time may continue, and pass all deadlines. So before it ends a session, the
+//! leader requires *steady* commits: entries must have been committed without a break for [`ALL_RENEWED_TIME`], or for
+//! the session's own lifetime if its client has chosen one. Cost: after a break, the locks of a dead mount are held for
+//! that much longer.
 //!
 //! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
-//! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is cut
-//! off for two minutes still has its locks afterwards, if nobody has waited for them. Cost: files that are deleted
+//! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is
+//! cut off for two minutes still has its locks afterwards, if nobody has waited for them. Cost: files that are deleted
 //! meanwhile keep their space, so there is no courtesy on full disks.
+//!
+//! A mount is *idle* while its session holds nothing. An idle mount relies on courtesy, and renews its session only
+//! once in [`IDLE_RENEWAL_INTERVAL`], which is longer than the lifetime of a session.
 //!
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.
@@ -30,7 +34,9 @@ pub struct SessionCheck<'a> {
     /// The cluster time that a proposal would get now.
     pub time: ClusterTime,
     pub now: Instant,
+    /// Since when the commits have been steady.
     pub commits: &'a Commits,
+    /// When each session was last seen idle.
     pub idle: &'a IdleSessions,
     /// Whether the disks of the cluster have space left.
     pub has_space: &'a dyn Fn() -> bool,
@@ -46,24 +52,30 @@ impl SessionCheck<'_> {
         self.commits.are_steady_for(time_to_renew, self.now)
     }
 
+    /// Whether this is the session of a mount that nobody waits for, and the disks allow courtesy.
     fn has_courtesy(&self, session: SessionId, renewed: ClusterTime) -> bool {
-        // An idle mount renews seldom. So even on full disks, its lifetime counts from when it stopped being idle.
+        // On full disks, an idle mount would lose its session between two of its rare renewals. So it keeps its
+        // courtesy even then: while it is idle, and for one lifetime of a session afterwards.
         let lifetime = Duration::from_nanos(SESSION_TTL_NS);
         let was_just_idle = self.idle.idle_until(session, renewed).is_some_and(|until| self.now < until + lifetime);
         self.state.deserves_courtesy(session) && (was_just_idle || (self.has_space)())
     }
 
     fn is_courtesy_over(&self, session: SessionId, renewed: ClusterTime) -> bool {
-        let own_lifetime_ns = self.state.lifetime(session).unwrap_or(0);
-        let courtesy = Duration::from_nanos(own_lifetime_ns.max(COURTESY_NS));
+        // A client that has chosen a lifetime longer than the courtesy gets that lifetime.
+        let courtesy_ns = self.state.lifetime(session).map_or(COURTESY_NS, |own_ns| own_ns.max(COURTESY_NS));
+        let courtesy = Duration::from_nanos(courtesy_ns);
         let silence = Duration::from_nanos(self.time.0.saturating_sub(renewed.0));
         let was_idle = self.idle.idle_until(session, renewed).is_some();
         if !was_idle {
             return silence >= courtesy && self.commits.are_steady_for(courtesy, self.now);
         }
-        // An idle mount may have been cut off just before its next renewal, so its courtesy begins only then. And an idle
-        // cluster commits so seldom that this looks like a break, so the commits need not have been steady from the start.
-        silence >= courtesy + IDLE_RENEWAL_INTERVAL
-            && self.commits.are_steady_for(courtesy - IDLE_SILENCE_MAX, self.now)
+
+        // An idle mount may have been cut off just before its next renewal was due. Its courtesy begins only then.
+        let silence_needed = courtesy + IDLE_RENEWAL_INTERVAL;
+        // An idle cluster commits nothing for up to `IDLE_SILENCE_MAX`, which looks like a break although renewals were
+        // possible. So that time is deducted.
+        let steady_time_needed = courtesy - IDLE_SILENCE_MAX;
+        silence >= silence_needed && self.commits.are_steady_for(steady_time_needed, self.now)
     }
 }
