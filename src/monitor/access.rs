@@ -1,11 +1,13 @@
 //! Who may use the HTTP server of a node or mount.
 //!
-//! On a loopback address, every user of the machine may. A web page must not, although it runs in the browser of such a
-//! user: it can direct the name of its own server to 127.0.0.1 (DNS rebinding). Then the browser sends that name in the
-//! `Host` header. So there, only loopback names and addresses are accepted.
+//! If the server listens on a loopback address, every user of the machine may use it. A foreign web page in the browser
+//! of such a user must not. But the page's owner can make the page's host name resolve to 127.0.0.1 (DNS rebinding),
+//! and the browser then lets the page read this server. Such requests have the foreign name in their `Host` header. So
+//! a server on a loopback address accepts only `localhost` and loopback addresses in that header.
 //!
 //! On any other address, a password is required, unless the operator trusts the network. The connection is not
-//! encrypted. Where others can listen, put a proxy with TLS in front of a loopback address.
+//! encrypted. Where others can eavesdrop, the operator should put a reverse proxy with TLS in front of a loopback
+//! address.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -44,6 +46,7 @@ impl Password {
             return Err(bad(format!("other users can read it; run `chmod 600 {}`", path.display())));
         }
         let mut bytes = Vec::new();
+        // Read one byte more than is allowed, to notice a file that is too long.
         file.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| bad(error.to_string()))?;
         match trimmed(&bytes) {
             b"" => Err(bad("the file is empty".into())),
@@ -52,8 +55,8 @@ impl Password {
         }
     }
 
-    /// Whether the header of an HTTP request contains it (`Authorization: Basic`). The time of the comparison depends
-    /// only on the length.
+    /// Whether the value of an `Authorization` header contains this password, in the scheme `Basic`. The time of the
+    /// comparison depends only on the length, so it does not reveal how much of a guess was right.
     fn is_in(&self, value: &HeaderValue) -> bool {
         let Some((scheme, encoded)) = value.as_bytes().split_at_checked("Basic ".len()) else { return false };
         if !scheme.eq_ignore_ascii_case(b"Basic ") {
@@ -83,6 +86,7 @@ pub struct Access {
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
+    /// The server listens on a loopback address, but the `Host` header names something else.
     OtherHost,
     NoPassword,
     WrongPassword,

@@ -1,8 +1,11 @@
 //! Machines tell each other of their shutdown by *notices*: sessions with a known label.
 //!
-//! For example, a machine that reboots opens a session with the purpose `shutdown of node 2`. While that session exists,
-//! the other machines do not count on node 2 for the majority. A notice is an ordinary session, so all releases can store
-//! it, and the notice of a machine that fails expires.
+//! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
+//! So a machine that is about to stop node 2 opens a session with the label `keel2, process 7, shutdown of node 2`. The
+//! last part of a label is the session's *purpose*. While that session exists, the other machines do not count on node
+//! 2.
+//!
+//! A notice is an ordinary session, so all releases can store it, and the notice of a machine that fails expires.
 
 use crate::net::NodeId;
 
@@ -12,9 +15,10 @@ const OF_NODE: &str = "shutdown of node ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A machine shuts down, and its services and mounts still need the cluster. `Some`: the node of that machine.
+    /// The first phase of a shutdown: the machine's services and mounts are stopping, and still need the cluster. The
+    /// value is the machine's node, if it has one.
     Mounts(Option<NodeId>),
-    /// This node is about to stop.
+    /// The second phase: this node is about to stop.
     Node(NodeId),
 }
 
@@ -28,14 +32,18 @@ impl Notice {
         }
     }
 
-    /// A label is `HOST, process PID, PURPOSE`. For a scoped certificate, the node adds a last field.
+    /// The notice in the label of a session, if it is one. A label is `HOST, process PID, PURPOSE`.
+    ///
+    /// If the client has a scoped certificate, the label gets a further field, `key SERIAL`. No node is read from such
+    /// a label, so that client can only announce the shutdown of its mounts.
     pub fn parse(label: &str) -> Option<Notice> {
         let fields: Vec<&str> = label.split(", ").collect();
-        let node = |field: &str, prefix| field.strip_prefix(prefix)?.parse().ok();
+        let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
         match fields[..] {
-            [_, _, OF_MOUNTS, last] => Some(Notice::Mounts(node(last, "node "))),
-            [_, _, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
-            [_, _, purpose] => node(purpose, OF_NODE).map(Notice::Node),
+            // The last field is `node ID`, or else that of a scoped certificate, which gives `Mounts(None)`.
+            [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
+            [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
+            [_host, _process, purpose] => id_after(OF_NODE, purpose).map(Notice::Node),
             _ => None,
         }
     }

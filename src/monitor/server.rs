@@ -1,8 +1,8 @@
 //! An HTTP server with limits: for connections, the size of a request's header, and time.
 //!
-//! Every limit is small, because the callers are a few browsers and monitoring systems. A caller that waits for a free
-//! place gets one when the next connection ends: each must send a request within [`HEADER_TIME`], and ends after
-//! [`CONNECTION_TIME`].
+//! Every limit is small, because the callers are a few browsers and monitoring systems. When the limit of connections
+//! is reached, a further caller waits until one of them ends. That wait is bounded: a connection is closed if it sends
+//! no request for [`HEADER_TIME`], and in any case after [`CONNECTION_TIME`].
 
 use super::access::{Access, Password, Refused};
 use crate::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
@@ -28,11 +28,13 @@ use tokio_util::task::TaskTracker;
 const HEADER_TIME: Duration = Duration::from_secs(5);
 /// How long a connection lives. Browsers and Prometheus open another one.
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
-/// How much longer a response may take that has begun when its connection's time ends, or when the server stops.
+/// When a connection's time is over, or the server stops, a response that has begun gets this long to finish.
 const LAST_RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// How long a caller with a wrong password waits for the response, so that it can try only few passwords.
 const WRONG_PASSWORD_TIME: Duration = Duration::from_secs(1);
 const HEADERS_MAX: usize = 64;
+/// HTTP connections may use at most a sixteenth of the files that this process may open.
+const OPEN_FILES_DIVISOR: usize = 16;
 
 /// Where to listen, and who may use the server.
 #[derive(Clone, Debug)]
@@ -45,10 +47,12 @@ pub struct Options {
 }
 
 impl Options {
-    /// `Err` says what to change. The port may still be in use.
+    /// Read the password, and return who may use the server. `Err` says what to change. This does not test whether the
+    /// port is free.
     pub fn check(&self) -> Result<Access, String> {
         let Options { address, password, trusted } = self;
-        let access = Access::new(*address, password.as_deref().map(Password::read).transpose()?);
+        let password = password.as_deref().map(Password::read).transpose()?;
+        let access = Access::new(*address, password);
         if access.is_open() && !trusted {
             return Err(format!(
                 "cannot serve metrics at {address}: other machines can reach it, and no password protects it; use a loopback \
@@ -79,8 +83,8 @@ impl Server {
     /// Answer HTTP requests until `stop` is cancelled and all connections have ended. Each request is first checked
     /// against the access that the [`Options`] allow. A response must end within [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
-        let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check));
-        let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, 16)));
+        let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check_access));
+        let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, OPEN_FILES_DIVISOR)));
         let tasks = TaskTracker::new();
         let accept = async {
             // The semaphore is never closed.
@@ -130,7 +134,8 @@ fn log_end(ended: hyper::Result<()>) {
     }
 }
 
-async fn check(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
+/// Runs before each request, and passes it on only if its caller may use the server.
+async fn check_access(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     match access.check(request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => {

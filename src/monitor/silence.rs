@@ -5,7 +5,8 @@ use crate::limits::SESSION_TTL_NS;
 use crate::timing::IDLE_SILENCE_MAX;
 use std::time::Duration;
 
-/// Whether a live client would have renewed this session by now. A mount that holds nothing renews seldom.
+/// Whether the session has gone without a renewal for longer than a live client allows. A client with locks renews its
+/// session within the session's lifetime. A mount without locks may be idle, and then renews much more seldom.
 pub(super) fn is_silent(session: &SessionEntry) -> bool {
     let limit = if session.locked > 0 { Duration::from_nanos(SESSION_TTL_NS) } else { IDLE_SILENCE_MAX };
     Duration::from_nanos(session.idle_ns) >= limit

@@ -10,16 +10,19 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The machines whose nightly backup needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupsReport {
+    /// The machines whose last backup has failed.
     pub failed: Vec<String>,
+    /// The machines for which no backup was reported in time.
     pub overdue: Vec<String>,
-    /// The last good backup of any machine, since 1970.
+    /// The time of the last good backup of any machine, in seconds since 1970.
     newest_seconds: Option<u64>,
 }
 
 impl BackupsReport {
     /// `None`: the node runs an earlier release, or this client's certificate is scoped.
     pub(super) fn parse(metrics: &str) -> Option<BackupsReport> {
-        // Without any backup, the metrics have no series, but they are still declared.
+        // If no machine makes backups, the metric has no values, but is still declared. So only a missing declaration
+        // shows that the node does not report backups.
         if !metrics.contains(&format!("# TYPE {} ", names::BACKUP_FAILED)) {
             return None;
         }
@@ -28,6 +31,7 @@ impl BackupsReport {
         Some(BackupsReport {
             failed: flagged(metrics, names::BACKUP_FAILED, label::MACHINE),
             overdue: flagged(metrics, names::BACKUP_OVERDUE, label::MACHINE),
+            // 0 means that a machine has no backup. A time beyond `SECONDS_MAX` could not be printed.
             newest_seconds: times.filter(|seconds| (1..SECONDS_MAX as u64).contains(seconds)).max(),
         })
     }

@@ -1,4 +1,4 @@
-//! Nodes that join or catch up, as the metrics tell it.
+//! The progress of a node that has joined or was away, and now copies the data that it lacks from the other nodes.
 
 use super::series::of_member;
 use crate::monitor::names;
@@ -15,6 +15,7 @@ pub fn parse(metrics: &str, member: NodeId) -> Option<CatchUp> {
     })
 }
 
+/// The progress in words, such as `catching up: 1.0 GiB of 3.0 GiB, about 5 min left`.
 pub fn describe(progress: &CatchUp) -> String {
     let copied = size(progress.total_bytes.saturating_sub(progress.remaining_bytes));
     let time = match progress.remaining_seconds {

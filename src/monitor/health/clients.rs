@@ -1,4 +1,7 @@
 //! The clients of the cluster: on which machines they run, with which release, and who changes what.
+//!
+//! The input is an [`Activity`]: a node's sums of the changes in the last seconds, by client and by path. This module
+//! turns those sums into rates, for `keelfs top` and the status page.
 
 use super::problem::Problem;
 use super::report::NodeReport;
@@ -8,9 +11,9 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Shown as the release of a mount that is too old to report its release.
-const BEFORE_PROFILES: &str = "before 0.7.0";
+const UNREPORTED_RELEASE: &str = "before 0.7.0";
 
-/// A mount, or another client that has just made changes. All texts are printable.
+/// A mount, or another client that has just made changes. Control characters in its texts are escaped.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClientReport {
     pub session: u64,
@@ -42,7 +45,7 @@ pub struct ChangeRates {
 }
 
 impl ChangeRates {
-    /// The rates of a load that was measured for `ns` nanoseconds.
+    /// The rates of the changes and bytes in `load`, which were counted during `ns` nanoseconds.
     fn of(load: Load, ns: u64) -> ChangeRates {
         let seconds = ns.max(1) as f64 / 1e9;
         ChangeRates { changes_per_second: load.changes as f64 / seconds, bytes_per_second: load.bytes as f64 / seconds }
@@ -58,7 +61,9 @@ fn client_report(ClientActivity { session, label, kind, load }: &ClientActivity,
     let (machine, purpose) = parts_of(label);
     let (release, options) = match kind {
         ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
-        ClientKind::OldMount => (Some(BEFORE_PROFILES), None),
+        // This mount could have reported its release, and has not.
+        ClientKind::OldMount => (Some(UNREPORTED_RELEASE), None),
+        // An `UnknownMount` could not report its release, because not all nodes are upgraded yet.
         ClientKind::UnknownMount | ClientKind::Other => (None, None),
     };
     ClientReport {
@@ -82,7 +87,8 @@ pub fn paths(activity: &Activity) -> Vec<PathReport> {
     reports.collect()
 }
 
-/// The machine and the purpose in a label such as `keel1, process 7, mount /srv/shared`.
+/// The machine and the purpose in the label of a session, such as `keel1, process 7, mount /srv/shared`. The label is
+/// empty if the session has ended. A label of any other form is all purpose.
 pub fn parts_of(label: &str) -> (String, String) {
     let label = printable(label.as_bytes());
     match label.splitn(3, ", ").collect::<Vec<_>>()[..] {
@@ -92,11 +98,12 @@ pub fn parts_of(label: &str) -> (String, String) {
     }
 }
 
-/// Mounts that run an older release than the newest node. A mount keeps its program when its machine is upgraded.
+/// Mounts that run an older release than the newest node. An upgrade of a machine does not replace its running mounts.
 pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
     let newest = nodes.iter().filter_map(|node| numbers(node.version.as_deref()?)).max()?;
-    let is_old =
-        |client: &&ClientReport| client.release.as_deref().is_some_and(|release| numbers(release) < Some(newest));
+    // A release without numbers at its start, such as `UNREPORTED_RELEASE`, counts as old.
+    let is_old_release = |release: &str| numbers(release).is_none_or(|release| release < newest);
+    let is_old = |client: &&ClientReport| client.release.as_deref().is_some_and(is_old_release);
     let machines: BTreeSet<&str> = clients.iter().filter(is_old).map(|client| &*client.machine).collect();
     let machines = Vec::from_iter(machines);
     let what = format!("mounts on {} run an older release than the nodes", machines.join(", "));

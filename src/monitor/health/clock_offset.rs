@@ -19,12 +19,12 @@ impl ClockOffset {
     /// `None`: the node does not respond, or runs an earlier release.
     pub async fn measure(client: &ClusterClient, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
         let begun = Instant::now();
-        let sent = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let there = client.clock_of(address, deadline).await?;
-        // The node read its clock after about half of the round trip.
-        let error = begun.elapsed() / 2;
-        let ahead_ms = there.as_millis() as i64 - (sent + error).as_millis() as i64;
-        Some(ClockOffset { ahead_ms, error_ms: error.as_millis() as u64 })
+        let own_time_at_start = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let nodes_time = client.clock_of(address, deadline).await?;
+        // Assume that the node read its clock in the middle of the round trip. That is wrong by at most half of it.
+        let half_trip = begun.elapsed() / 2;
+        let ahead_ms = nodes_time.as_millis() as i64 - (own_time_at_start + half_trip).as_millis() as i64;
+        Some(ClockOffset { ahead_ms, error_ms: half_trip.as_millis() as u64 })
     }
 
     /// Whether the two clocks certainly differ by more than this.
@@ -38,7 +38,7 @@ impl ClockOffset {
     }
 }
 
-/// `2.0 hours ahead of`, `0.7 s behind`
+/// Words for the middle of a sentence that compares two clocks: `2.0 hours ahead of`, or `0.7 s behind`.
 impl fmt::Display for ClockOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (amount, unit) = match self.ahead_ms.unsigned_abs() as f64 / 1e3 {

@@ -1,4 +1,6 @@
-//! Wrong clocks. The leader's clock gives files their times, and any node may become the leader.
+//! Finds wrong clocks. The leader's clock gives files their times, and any node may become the leader.
+//!
+//! Each node's clock is compared with that of "this machine", the one that has asked for the reports.
 
 use super::clock_offset::ClockOffset;
 use super::problem::Problem;
@@ -7,12 +9,14 @@ use crate::fs::CLOCK_SKEW_NS_MAX;
 use crate::net::NodeId;
 use std::time::Duration;
 
-/// Two nodes that are both within this limit keep the order of file times.
+/// File times keep their order across a change of leader if the two clocks differ by at most [`CLOCK_SKEW_NS_MAX`].
+/// That holds if each clock is within half of that from this machine's.
 const OFFSET_MAX: Duration = Duration::from_nanos(CLOCK_SKEW_NS_MAX / 2);
 
 pub const CLOCK_ADVICE: &str = "synchronise the clocks of all machines, with chrony or systemd-timesyncd";
 
-/// The nodes with a wrong clock. If several nodes agree and none of them with this machine, this machine is named.
+/// The nodes with a wrong clock. If there are several nodes, and all differ from this machine by about the same offset,
+/// the clock of this machine is reported instead.
 pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
     let clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
     if let Some(common) = common_offset(&clocks) {
@@ -25,7 +29,7 @@ pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// If there are several nodes, and all are wrong by about the same offset: that offset.
 fn common_offset(clocks: &[(NodeId, ClockOffset)]) -> Option<ClockOffset> {
-    let [(_, first), _, ..] = *clocks else { return None };
+    let [(_, first), _second, ..] = *clocks else { return None };
     let are_all_wrong = clocks.iter().all(|(_, clock)| clock.exceeds(OFFSET_MAX));
     let do_all_agree = clocks.iter().all(|(_, clock)| !clock.relative_to(first).exceeds(OFFSET_MAX));
     (are_all_wrong && do_all_agree).then_some(first)

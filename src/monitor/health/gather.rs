@@ -1,7 +1,7 @@
 //! Asks all nodes for their reports, at the same time.
 //!
-//! A node tells most facts about itself. But only the leader knows which nodes it counts on, and since when a node is
-//! down. So once all nodes have answered, the leader's metrics complete the report of each node.
+//! A node tells most facts about itself. But only the leader knows which nodes keep up with it, and since when a node
+//! is down. So once all nodes have answered, the leader's metrics complete the report of each node.
 
 use super::catching_up;
 use super::clock_offset::ClockOffset;
@@ -30,8 +30,9 @@ pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (Nod
     reports
 }
 
-/// A report for each member, and their metrics. A member without an address counts as down: the name of a dead machine
-/// often disappears with it.
+/// A report for each member in `roster`, and the text of each node's metrics. A member that `addresses` lacks has a
+/// host name that does not resolve. It counts as down, because the name of a dead machine often disappears with the
+/// machine.
 pub async fn gather_members(
     client: &ClusterClient,
     roster: &Roster,
@@ -51,6 +52,7 @@ pub async fn gather_members(
         reports.push(NodeReport { host, witness, ..report });
     }
 
+    // Tell each witness's report for which data nodes the witness keeps data.
     let away = data_nodes_away(&reports, roster, metrics_of(leader(&reports), &metrics));
     for witness in reports.iter_mut().filter_map(|report| report.witness.as_mut()) {
         witness.kept_for.clone_from(&away);
@@ -58,7 +60,8 @@ pub async fn gather_members(
     (reports, metrics)
 }
 
-/// The data nodes that store no new data now. Empty if the other data nodes are a majority of the voters.
+/// The data nodes for which witnesses must keep data, because these nodes store no new data now. Empty if the remaining
+/// data nodes are a majority of the voters: they then confirm each change without a witness.
 fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
     let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
     let data_nodes = voters().filter(|report| report.witness.is_none());
@@ -66,6 +69,7 @@ fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &st
     if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
 }
 
+/// Whether the leader reaches the node, and the node is neither full nor behind.
 fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
     let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
     // Without the leader's metrics, no node is known to be cut off.
@@ -73,7 +77,7 @@ fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
     is_reached && report.storage_full == Some(false) && !report.is_behind()
 }
 
-/// The reports, and the metrics of the nodes that have some for this client.
+/// A report for each node, and the metrics of those nodes that have sent theirs.
 async fn gather_with_metrics(
     client: &ClusterClient,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
@@ -109,10 +113,11 @@ async fn ask_node(
         metrics = client.metrics_of(id, address, deadline).await;
         report.clock = ClockOffset::measure(client, address, deadline).await;
     }
-    // A client that may not see the process id gets no metrics either.
+    // A client with a scoped certificate gets neither the process id nor the metrics. That is no fault of the node.
     report.lacks_metrics = report.pid.is_some() && metrics.is_none();
 
-    // A query counts as a read, so it is made only if there is something to find.
+    // The metrics only count the lost changes and the programs that were hit; the details need queries. Each query
+    // would show up in the node's rate of reads, so it is made only if the count is not zero.
     let text = metrics.as_deref().unwrap_or_default();
     let has_some = |series| value(text, series) > Some(0.0);
     if [names::FENCED_PROGRAMS, names::STRANDED_PROGRAMS, names::RESTARTED_PROGRAMS].into_iter().any(has_some) {
@@ -132,13 +137,13 @@ fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &B
     let leaders_metrics = metrics_of(leader, metrics);
     let flag = |text, name| of_member(text, name, id).map(|value| value > 0);
     report.ready = flag(leaders_metrics, names::MEMBER_READY);
-    // A leader of an earlier release does not tell, but the node itself may.
+    // A leader of an earlier release does not report shutdowns. Then the node's own metrics decide.
     let by_leader = flag(leaders_metrics, names::MEMBER_SHUTTING_DOWN);
     let by_itself = flag(metrics_of(Some(id), metrics), names::MEMBER_SHUTTING_DOWN);
     report.shutting_down = by_leader.or(by_itself) == Some(true);
     report.down_seconds = silent_seconds(leaders_metrics, id).filter(|_| !report.responds());
     report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
-    // A node whose disk hangs cannot store the new term.
+    // A former leader may still claim to lead, for example if its disk hangs, so that it cannot store the new term.
     if report.role == "leader" && leader != Some(id) {
         report.role = "deposed".into();
     }
@@ -154,7 +159,8 @@ fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
     of_member(leaders_metrics, names::MEMBER_SILENT_SECONDS, member)
 }
 
-/// The node of this process answers through memory: it need not be able to connect to its own address.
+/// Ask a node for its status. The status page runs inside a node, and asks that node directly, because a node may be
+/// unable to connect to its own address.
 async fn status_of(
     client: &ClusterClient,
     id: NodeId,

@@ -1,4 +1,10 @@
-//! Programs that mounts refuse after a loss, have restarted, or cannot bring back.
+//! Programs that were hit by a loss: they have lost a lock or changes, or have used a mount that died.
+//!
+//! The mount reports each such program to the cluster as an *incident*, with one of three fates:
+//!
+//! * *fenced*: the program still runs, but the mount refuses its changes.
+//! * *restarted*: the mount has killed the program, so that it starts anew.
+//! * *stranded*: the program is a container or service that does not work, and waits for a restart by hand.
 
 use super::losses::seconds_of;
 use super::problem::Problem;
@@ -7,7 +13,7 @@ use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long a restart is reported. That can be short, because a program that does not come back has a warning of its own.
+/// How long a restart is reported. That can be short: a program that does not come back is reported as stranded.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
 /// What a mount has done to one program after a loss.
@@ -20,7 +26,7 @@ pub struct IncidentReport {
     pub program: String,
     /// `lost a lock`, `lost changes` or `used a dead mount`.
     pub harm: &'static str,
-    /// If not, the program is still fenced, or stranded.
+    /// Whether the mount has killed the program for a restart. If not, the program is fenced or stranded.
     pub restarted: bool,
     /// Only for a stranded program: what to do. `program` then also says what is wrong.
     pub advice: Option<String>,
@@ -29,11 +35,12 @@ pub struct IncidentReport {
 impl From<&Incident> for IncidentReport {
     fn from(incident: &Incident) -> IncidentReport {
         let name = incident.program.name.as_str();
-        // The mount stores the advice for a stranded program in the same text as its name.
-        let (program, advice) = match name.split_once("; ") {
-            _ if !incident.is_stranded() => (name, None),
-            Some((program, advice)) => (program, Some(advice)),
-            None => (name, Some("restart it")),
+        let (program, advice) = if incident.is_stranded() {
+            // An incident has no field for advice, so the mount appends the advice to the name: `PROGRAM; ADVICE`.
+            let (program, advice) = name.split_once("; ").unwrap_or((name, "restart it"));
+            (program, Some(advice))
+        } else {
+            (name, None)
         };
         IncidentReport {
             client: incident.label.clone(),
@@ -46,7 +53,8 @@ impl From<&Incident> for IncidentReport {
     }
 }
 
-/// One problem for all programs that have met the same fate together.
+/// The problems for these incidents. Neighbours in the list share one problem if the same event gave them the same
+/// fate.
 pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
     incidents.chunk_by(have_same_fate).filter_map(|group| problem(group, now)).collect()
 }
@@ -54,10 +62,11 @@ pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
 /// A stranded program is always reported alone, because it has its own advice.
 fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
-    a.advice.is_none() && is_same_event && a.restarted == b.restarted
+    let is_stranded = a.advice.is_some();
+    !is_stranded && is_same_event && a.restarted == b.restarted
 }
 
-/// `None`: the programs were restarted too long ago.
+/// The problem of a group of programs with the same fate. `None`: they were restarted too long ago.
 fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
     let IncidentReport { client, seconds, harm, restarted, advice, .. } = group.first()?;
     let client = printable(client.as_bytes());

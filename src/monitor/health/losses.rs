@@ -1,4 +1,7 @@
 //! Changes that mounts with write-behind have lost, or may lose.
+//!
+//! Such a mount confirms a change to its program before the cluster has the change. If the mount then falls silent, the
+//! loss is *pending*: nothing is lost if the mount returns in time. If its session ends, the unsent changes are lost.
 
 use super::problem::{NOTICE_TIME, Problem, Severity};
 use crate::fs::{Loss, LossCause, Timestamp};
@@ -7,7 +10,7 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A loss needs attention for as long as its alert fires. Afterwards it is a notice.
+/// A loss is a warning for this long, as its alert in Prometheus is. Afterwards it is a notice, until [`NOTICE_TIME`].
 const WARNING_TIME: Duration = Duration::from_secs(3600);
 /// The last second that has a year of four digits.
 pub const SECONDS_MAX: i64 = 253_402_300_799;
@@ -23,8 +26,9 @@ pub struct LossReport {
     pub pending: bool,
     /// The most changes that are lost. `None`: the mount has not told.
     pub changes: Option<u32>,
-    /// The changes were at or below these paths, and so many more.
+    /// The changes were at or below these paths.
     pub paths: Vec<String>,
+    /// The number of further such paths, which are not listed.
     pub more_paths: u32,
     /// Why the cluster has refused a change, if it has.
     pub refusal: Option<String>,
@@ -59,8 +63,9 @@ impl LossReport {
     pub fn problem(&self, now: SystemTime) -> Option<Problem> {
         let severity = match now.duration_since(self.time()) {
             _ if self.pending => Severity::Warning,
-            // A wrong clock has dated it, so its age is unknown. It must not need attention for years.
+            // The loss is dated far in the future, by a wrong clock. As a warning it might last for years.
             Err(future) if future.duration() > WARNING_TIME => Severity::Notice,
+            // It is dated a little in the future, so it is recent.
             Err(_) => Severity::Warning,
             Ok(age) if age < WARNING_TIME => Severity::Warning,
             Ok(age) if age < NOTICE_TIME => Severity::Notice,

@@ -1,9 +1,9 @@
 //! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top`, `keelfs doctor` and the
 //! status page all show the same [`Overview`].
 //!
-//! The caller asks each node for its status and its metrics, and makes a [`NodeReport`] of them. Pure functions then find
-//! the [`Problem`]s in all reports, and the worst problem gives the verdict. For example, node 3 does not respond. Its
-//! report has only an error, which is the warning `node-down`, and so the cluster "needs attention".
+//! The caller asks each node for its status and its metrics, and makes a [`NodeReport`] of them. Pure functions then
+//! find the [`Problem`]s in all reports, and the worst problem gives the verdict. For example, node 3 does not respond.
+//! Its report has only an error, which is the warning `node-down`, and so the cluster "needs attention".
 //!
 //! | file | contents |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `nodes` | nodes that are down, full, behind or damaged |
-//! | `setup` | nodes that accept other certificates than the rest, have one that expires, or hold the format back |
+//! | `setup` | certificates that differ between nodes or expire soon, and nodes that keep the format from rising |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
 //! | `backups` | nightly backups that have failed, or are overdue |
@@ -23,10 +23,10 @@
 //! | `clients` | the mounts, their releases, and who changes what |
 //! | `mount_options` | options that only some machines have |
 //! | `work` | how many changes and reads a node answers, and how fast |
-//! | `watch` | all of this, again and again |
+//! | `watch` | the overview, and the rates between two overviews |
 //!
-//! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page,
-//! and the answer is right also while the nodes disagree.
+//! Whoever makes an overview asks every node directly. So it does not matter which node serves the status page, and the
+//! overview is right also while the nodes disagree.
 
 mod backups;
 mod catching_up;

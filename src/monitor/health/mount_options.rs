@@ -1,13 +1,14 @@
 //! Mount options that some machines have, and others lack.
 //!
-//! Only the options of `keelfs setup --containers` are compared, because a program that moves between machines relies
-//! on them. The others, such as `notify` and `pages`, serve the programs of one machine.
+//! A container that moves between machines relies on the options that `keelfs setup --containers` sets. So only those
+//! options are compared. The others, such as `notify` and `pages`, serve the programs of one machine.
 
 use super::clients::ClientReport;
 use super::problem::Problem;
 use std::collections::BTreeMap;
 
-/// Each compared option, and the options which show that the administrator has decided against it.
+/// Each compared option, with its opposites. A mount that has an opposite, such as `soft` for `hard`, lacks the option
+/// on purpose, and is not reported.
 const COMPARED: [(&str, &[&str]); 4] = [
     ("write-behind", &["ro", "sync", "dirsync", "consistency=local", "consistency=quorum"]),
     ("snapshots=root", &["snapshots"]),
@@ -15,27 +16,37 @@ const COMPARED: [(&str, &[&str]); 4] = [
     ("restart", &["norestart"]),
 ];
 
-/// The compared options that only `others` has. Both lists are separated by commas.
+/// The compared options that `others` has, while `own` has neither them nor an opposite. Both arguments are lists of
+/// options, separated by commas.
 pub(crate) fn lacking(own: &str, others: &str) -> Vec<&'static str> {
-    let undecided = COMPARED.iter().filter(|(_, against)| !against.iter().any(|option| has(own, option)));
-    undecided.map(|(option, _)| *option).filter(|option| has(others, option) && !has(own, option)).collect()
+    let mut lacking = Vec::new();
+    for (option, opposites) in COMPARED {
+        let is_declined = opposites.iter().any(|opposite| has(own, opposite));
+        if has(others, option) && !has(own, option) && !is_declined {
+            lacking.push(option);
+        }
+    }
+    lacking
 }
 
+/// Whether the list contains the option. A `wanted` without a value, such as `snapshots`, also matches
+/// `snapshots=root`.
 fn has(options: &str, wanted: &str) -> bool {
     options.split(',').any(|option| option == wanted || option.split('=').next() == Some(wanted))
 }
 
-/// The command that adds the lacking options. Mounts do not report `--containers`, but `restart` beside `write-behind`
-/// is its sign.
+/// The command that adds the lacking options. Mounts do not report whether they were set up with `--containers`. But if
+/// the other mounts have both `restart` and `write-behind`, that flag is the likely source, and the command uses it.
 pub(crate) fn adding_command(lacking: &[&str], others: &str) -> String {
     let lacks_containers = lacking.contains(&"restart") && has(others, "write-behind");
     let flag = if lacks_containers { "--containers".into() } else { format!("-o {}", lacking.join(",")) };
     format!("keelfs setup {flag} && keelfs remount")
 }
 
-/// The machines whose mounts lack an option that others have. The mounts of one machine count together, because a second
-/// mount usually differs on purpose.
+/// The machines whose mounts lack an option that others have. The mounts of one machine count together, because a
+/// second mount usually differs on purpose.
 pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
+    // The options of all mounts of each machine, as one list.
     let mut machines: BTreeMap<&str, String> = BTreeMap::new();
     for client in clients {
         if let Some(options) = &client.options {
@@ -53,7 +64,8 @@ pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
         }
     }
     let what = format!("the mount options differ: {}", differences.join(", and "));
-    // On any other machine, that command would create a second cluster.
+    // The advice has a condition, because on a machine that was set up by hand, `keelfs setup` would create a second
+    // cluster.
     let advice = format!(
         "unless that is intended, add them to the mount. Only where `keelfs setup` has made the mount, run {}",
         commands.join(", and ")

@@ -1,4 +1,7 @@
 //! The problems of single nodes.
+//!
+//! Each function `of_…` examines one aspect of a node's report, and returns a [`Problem`] if that aspect needs
+//! attention: a fixed name for programs, what is wrong, and advice. In those texts, "it" is the node.
 
 use super::problem::{Problem, Severity};
 use super::report::NodeReport;
@@ -12,7 +15,8 @@ const FREE_SHARE_MIN: f64 = 0.1;
 const AMPLE_BYTES: u64 = 200 << 30;
 /// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
-/// Fewer crashes may be a power failure, or an owner who tries a failover.
+/// So many crashes in a row give a warning. Fewer may come from a power failure, or from an operator who tests
+/// failover.
 const CRASHES_MIN: u64 = 3;
 
 /// Nodes that are down, cut off, full or behind, or lack their files or their mount.
@@ -20,6 +24,7 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems = Vec::new();
     for report in reports {
         let mut found = vec![of_storage(report), of_replica(report, roster), of_crashes(report)];
+        // A node that cannot use its data directory may seem full too, but advice about space would mislead.
         if !report.has_storage_fault() {
             found.extend([of_witness(report), of_space(report)]);
         }
@@ -29,7 +34,7 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems
 }
 
-/// Whether the node belongs to a trial cluster. Nodes on loopback share one machine, such as a laptop.
+/// Whether the node belongs to a trial cluster: one whose nodes all run on one machine, such as a laptop, on loopback.
 fn is_trial(report: &NodeReport) -> bool {
     report.host.starts_with("127.0.0.1:")
 }
@@ -47,7 +52,8 @@ fn of_storage(report: &NodeReport) -> Option<Problem> {
     Some(Problem::warning("disk-unusable", what, advice))
 }
 
-/// Why the node does not follow the leader. Each reason causes the later ones, so only the first is given.
+/// Why the node does not follow the leader. An earlier reason in this function can cause the later ones, as a hanging
+/// disk makes a node fall behind. So only the first reason that applies is given.
 fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     let voter = roster.nodes.get(&report.id).filter(|entry| entry.voter);
     if let Some(why) = &report.error {
@@ -65,6 +71,7 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
         let advice = "if this lasts, check its disk, and run `keelfs doctor` on the machine of the leader";
         return Some(Problem::warning("node-cut-off", "it runs, but the leader does not reach it", advice));
     }
+    // A full node falls behind too, but `of_space` reports that.
     if report.is_behind() && report.storage_full != Some(true) {
         let severity = if voter.is_some() { Severity::Warning } else { Severity::Notice };
         let what = report.progress().unwrap_or("it is behind the leader".into());
@@ -76,7 +83,8 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     report.lacks_metrics.then(|| Problem::warning("no-metrics", "it has not sent its metrics in time", advice))
 }
 
-/// The node stays ready, because it works between its crashes, and the remedy may be a reboot or an upgrade.
+/// A node that crashes again and again. It still counts as ready for the majority: it works between its crashes, and
+/// the remedy may be a reboot or an upgrade.
 fn of_crashes(report: &NodeReport) -> Option<Problem> {
     let crashes = report.crashes.filter(|crashes| *crashes >= CRASHES_MIN)?;
     let what = format!("it has crashed {crashes} times in a row");
@@ -85,6 +93,7 @@ fn of_crashes(report: &NodeReport) -> Option<Problem> {
     Some(Problem::warning("node-crashes", what, advice))
 }
 
+/// What to do about a node that is down. If a learner is already catching up to replace it, the advice only says so.
 fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
     let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
     match roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
@@ -98,6 +107,7 @@ fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
     }
 }
 
+/// A disk that is full, has only a small share free, or has few bytes free.
 fn of_space(report: &NodeReport) -> Option<Problem> {
     let advice = match report.witness {
         // Deleted files free nothing on a witness.
@@ -108,10 +118,12 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
         return Some(Problem::warning("disk-full", "its disk is full, so it stores no new data", advice));
     }
     let free = report.free_bytes?;
-    // Earlier releases do not tell the size of their disk.
+    // Earlier releases do not tell the size of their disk. It is then estimated from the free space and the log.
     let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
+    // With `ample` bytes free, a small share is no problem. A trial cluster, as on a laptop, needs far less.
     let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    // A tiny disk counts as one of `LOW_BYTES`: the rest of its last segment alone would be more than its share.
+    // The share is taken of at least `LOW_BYTES`. The unused rest of the log's last segment counts as free, and on a
+    // tiny disk that rest alone would exceed a tenth, and prevent the warning.
     let free_min = FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64;
     if free < ample && (free as f64) < free_min {
         let of_all = report.disk_bytes.map(|bytes| format!(" of {}", size(bytes))).unwrap_or_default();
@@ -121,10 +133,12 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     (free < LOW_BYTES).then(|| Problem::notice("little-space", format!("it has only {} free", size(free)), advice))
 }
 
-/// A witness that keeps data for an absent node. This becomes a warning at half of its space.
+/// While a data node is away, a witness keeps the new data in its place, and so fills up. That is only a notice while
+/// the witness has at least as much space free as it keeps, and at least [`LOW_BYTES`]. Otherwise it is a warning.
 fn of_witness(report: &NodeReport) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;
+    // A phrase such as "keeps 3.0 GiB for node 2".
     let burden = witness.burden()?;
     let absent = witness.kept_for.first()?;
     if free >= LOW_BYTES.max(witness.kept_bytes?) {
@@ -142,6 +156,7 @@ fn of_witness(report: &NodeReport) -> Option<Problem> {
     Some(Problem::warning("witness-fills-up", format!("this witness {burden}, and {space}"), advice))
 }
 
+/// The mount beside the node has failed, or hangs. That is expected while the machine shuts down.
 fn of_mount(report: &NodeReport) -> Option<Problem> {
     let why = report.mount_failure.as_ref()?;
     let what = format!("its mount at {} is down: {why}", report.mount.as_ref()?.display());
@@ -171,7 +186,8 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
     problems
 }
 
-/// Repaired damage counts too, because it is often the first sign of a failing disk.
+/// Damage that the scrub, the node's periodic check of its stored data, has found. Repaired damage is reported too,
+/// because it is often the first sign of a failing disk.
 fn of_scrub(scrub: &ScrubStatus) -> Problem {
     let left = scrub.damaged.saturating_sub(scrub.mended);
     if left == 0 {
@@ -183,11 +199,12 @@ fn of_scrub(scrub: &ScrubStatus) -> Problem {
     Problem::warning("damage", what, "run `keelfs check --repair`, which repairs them, or says which files to restore")
 }
 
-/// `, in /a, /b`: the files with damage that is not repaired. Empty if the scrubs name none.
+/// The end of a sentence that names the files with unrepaired damage, as in `, in /a, /b`. Empty if the scrubs name
+/// none.
 pub fn in_files<'a>(scrubs: impl IntoIterator<Item = &'a ScrubStatus>) -> String {
     let scrubs = Vec::from_iter(scrubs);
     let findings = scrubs.iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
-    // A scrub looks for the files of its first findings only.
+    // A scrub counts all damage, but lists only its first findings. If it has counted more, the list may lack files.
     let unrepaired: u64 = scrubs.iter().map(|scrub| scrub.damaged.saturating_sub(scrub.mended)).sum();
     let more = if unrepaired > findings.clone().count() as u64 { " and perhaps in further files" } else { "" };
     let files: BTreeSet<&str> = findings.flat_map(|finding| &finding.files).map(String::as_str).collect();

@@ -8,12 +8,15 @@ use std::time::Duration;
 /// How long lost changes and deleted snapshots are reported, for an operator who was away.
 pub(super) const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// How urgent a problem is. The worst severity comes first, and so is the minimum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Files can be neither read nor changed.
     Critical,
+    /// Something should be done.
     Warning,
+    /// The problem can wait, and the cluster still counts as healthy.
     Notice,
 }
 
@@ -50,7 +53,8 @@ impl ClusterHealth {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// For programs, so a name never changes. `docs/monitoring.md` lists all names.
+    /// An identifier such as `node-down`. Scripts rely on it, so it never changes. `docs/monitoring.md` lists all
+    /// names.
     pub name: &'static str,
     pub severity: Severity,
     /// `None`: it concerns the cluster.

@@ -1,7 +1,9 @@
-//! The one list of what needs attention. `docs/monitoring.md` names each problem, and its alert for Prometheus.
+//! The list of all that needs attention, and the one-line summary of `keelfs status`. `docs/monitoring.md` names each
+//! problem, and its alert for Prometheus.
 //!
-//! A problem that can wait, and leaves every voter [ready](super::readiness), is a notice: with notices alone the
-//! cluster is healthy.
+//! The functions here take the report of each node, and the *roster*, which lists the members and says which of them
+//! vote. A problem is *critical* if files can be neither read nor changed. It is only a *notice* if it can wait, and
+//! every voter can still store changes. All other problems are *warnings*. With notices alone, the cluster is healthy.
 
 use super::clocks::of_clocks;
 use super::incidents;
@@ -26,7 +28,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems: Vec<Problem> = of_cluster(reports, roster).into_iter().collect();
     problems.extend(reports.iter().flat_map(damage));
     problems.extend(of_nodes(reports, roster));
-    problems.extend(full(reports, roster));
+    problems.extend(of_full_disks(reports, roster));
     problems.extend(of_sessions(reports));
     problems.extend(of_quotas(reports));
     problems.extend(of_snapshots(reports));
@@ -54,6 +56,8 @@ fn of_quotas(reports: &[NodeReport]) -> Option<Problem> {
     (permille as f64 > USED_SHARE_MAX * 1e3).then(|| Problem::warning("quota-fills-up", what, advice))
 }
 
+/// Schedules that fail, snapshots that keep space which a nearly full disk needs, and snapshots that were deleted
+/// early.
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = newest(reports, |report| &report.tree_snapshots) else { return Vec::new() };
     let data_nodes = reports.iter().filter(|report| report.witness.is_none() && !report.has_storage_fault());
@@ -66,7 +70,8 @@ pub fn of_backups(reports: &[NodeReport]) -> Vec<Problem> {
     newest(reports, |report| &report.backups).map_or_else(Vec::new, |backups| backups.problems())
 }
 
-/// The losses, and the programs that they have hit, according to the node with the newest state.
+/// The changes that mounts with write-behind have lost, and the programs that were hit by a loss, according to the node
+/// with the newest state.
 pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(newest) = reports.iter().max_by_key(|report| report.applied) else { return Vec::new() };
     let now = SystemTime::now();
@@ -76,13 +81,15 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// How many more nodes may fail. `None`: no leader responds.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
+    // Only a roster from the leader says which nodes respond, and so has a failure tolerance.
     if leader(reports).is_none() || roster.failure_tolerance().is_none() {
         return None;
     }
     Some(Readiness::of(reports, roster).may_fail())
 }
 
-/// How many bytes can be stored: a change needs space on a majority.
+/// How many bytes can be stored. A change needs space on a majority, so with three voters this is the second largest
+/// free space. `None`: fewer than a majority have reported their space.
 pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
     let mut free: Vec<u64> = voters(reports, roster).filter_map(|report| report.free_bytes).collect();
     free.sort_unstable_by(|a, b| b.cmp(a));
@@ -150,6 +157,7 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
             "start the other nodes, or repair the network; if a majority is lost for good, see `keelfs recover --help`",
         ));
     }
+    // A majority responds to this client. It must also respond to the leader, which the roster's `answers` tells.
     let is_reached = |report: &&NodeReport| report.responds() && roster.nodes[&report.id].answers == Some(true);
     let is_led = leader(reports).is_some() && voters(reports, roster).filter(is_reached).count() >= majority;
     (!is_led).then(leaderless)
@@ -161,8 +169,11 @@ pub fn leaderless() -> Problem {
     Problem::critical("no-majority", what, advice)
 }
 
-/// The disks of a majority are full. A full witness has its own warning, and so has a node that only seems full.
-fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
+/// Fewer than a majority of the voters have space, and at least one data node is really full.
+///
+/// Two kinds of nodes report a full disk although deleting files would not help them: witnesses, and nodes that cannot
+/// use their data directory. These have warnings of their own.
+fn of_full_disks(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
     let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none() && !report.has_storage_fault());
     let full = data_nodes.filter(|report| report.storage_full == Some(true)).count();
@@ -171,7 +182,8 @@ fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     (full > 0 && with_space < majority(roster)).then(|| Problem::warning("cluster-full", what, advice))
 }
 
-/// This is only a notice, because each voter that is not ready has a warning of its own.
+/// The next failure of a node would stop the cluster. This is only a notice: either the cluster is that small on
+/// purpose, or each voter that is missing has a warning of its own.
 fn no_spare(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let add = "add machines as `keelfs setup --help` shows: with three nodes, one may fail";
     let (what, advice) = match voter_count(roster) {

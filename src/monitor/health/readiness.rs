@@ -1,9 +1,10 @@
 //! Which voters the majority can rely on. Every count of spare nodes, and every command that stops a node, asks here.
 //!
 //! A voter is *ready* if it responds, can store the next change, could start again, and is not about to stop. A node
-//! that is full or far behind still votes, but a majority that depends on it commits no data. The leader judges space and
-//! lag too, for its metrics and for changes of the members. The leader takes a moment to notice a fault, and may run an
-//! earlier release, so the reports of the nodes also count.
+//! that is full or far behind still votes, but a majority that depends on it commits no data.
+//!
+//! Two sources are combined. The leader says which nodes it reaches, and which are full or behind. But the leader takes
+//! a moment to notice a fault, and may run an earlier release that reports less. So each node's own report counts too.
 
 use super::report::NodeReport;
 use crate::net::NodeId;
@@ -49,7 +50,8 @@ impl Readiness {
         self.ready.iter().filter(|node| !stops(**node)).count() > self.voters() / 2
     }
 
-    /// `; node 3 is full: free space on its disk`, for each voter that is not ready.
+    /// A text to append to a message. For each voter that is not ready, it has a part such as `; node 3 is full: free
+    /// space on its disk`.
     pub fn faults(&self) -> String {
         self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}")).collect()
     }
@@ -57,6 +59,7 @@ impl Readiness {
 
 /// Why a voter is not ready, and what to do. `None`: it is ready.
 fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static str> {
+    // `answers` is whether the node responds to the leader, and `responds` is whether it has responded to this client.
     let is_cut_off = entry.answers == Some(false);
     let fault = match report.filter(|report| report.responds() && !is_cut_off) {
         None => "does not respond: start it, or if it is lost, replace it",

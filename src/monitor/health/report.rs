@@ -1,4 +1,8 @@
-//! What each node says about itself: the input of all problems, and the JSON of `keelfs status`.
+//! What is known about each node. All problems are derived from these reports, and `keelfs status` prints them as JSON.
+//!
+//! A report is filled in three steps. [`NodeReport::of`] takes what the node's status message says. That message cannot
+//! get new fields, because all releases must decode it, so [`NodeReport::with_metrics`] takes all newer facts from the
+//! node's metrics. Last, the module `gather` adds what needs further requests, or what only the leader knows.
 
 use super::backups::BackupsReport;
 use super::catching_up;
@@ -18,7 +22,7 @@ use std::path::PathBuf;
 
 pub type KeysReport = crate::net::keys::Summary;
 
-/// A node that lacks fewer entries than this may only be a moment behind.
+/// A node counts as behind if it lacks so many of the leader's entries. A smaller lag may last only for a moment.
 const LAG_ENTRIES: u64 = 5000;
 
 /// The report of one node. Fields that the node did not report are null.
@@ -33,7 +37,7 @@ pub struct NodeReport {
     pub pid: Option<u32>,
     /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response; `deposed`: has not noticed its successor.
     pub role: String,
-    /// `None`: the node is a data node, or this client's certificate is scoped.
+    /// What the node keeps as a witness. `None`: it is a data node, or a scoped certificate hides its kind from us.
     pub witness: Option<WitnessReport>,
     pub term: Option<u64>,
     pub leader: Option<NodeId>,
@@ -41,7 +45,7 @@ pub struct NodeReport {
     pub applied: Option<u64>,
     /// Number of entries in the leader's log that this node does not have.
     pub lag: Option<u64>,
-    /// Whether the leader counts on the node for the next change. `None`: no leader tells.
+    /// Whether the node responds to the leader, and is neither full nor behind. `None`: no leader has reported that.
     pub ready: Option<bool>,
     /// The node's progress, while it lacks much data.
     pub catch_up: Option<CatchUp>,
@@ -51,7 +55,7 @@ pub struct NodeReport {
     pub crashes: Option<u64>,
     /// The hash of the state at `applied`, in hexadecimal.
     pub state_hash: Option<String>,
-    /// Index of the newest metadata snapshot.
+    /// Index of the newest Raft snapshot.
     pub snapshot: Option<u64>,
     /// Index up to which the Raft log was purged.
     pub purged: Option<u64>,
@@ -61,7 +65,7 @@ pub struct NodeReport {
     pub extents: Option<u64>,
     /// The last comparison of the replicas, and its result for this node.
     pub compared: Option<Comparison>,
-    /// The last scrub, and its result.
+    /// The result of the last scrub, which reads the stored data to find damage.
     pub scrub: Option<ScrubStatus>,
     /// When a pass of the scrub last ended, since 1970.
     pub scrub_ended_seconds: Option<u64>,
@@ -96,8 +100,9 @@ pub struct NodeReport {
     pub format_supported: Option<u32>,
     /// Which certificates the node accepts.
     pub keys: Option<KeysReport>,
-    /// When the node's certificate expires, and when the next one in use does that an invitation has issued; since 1970.
+    /// When the node's certificate expires, in seconds since 1970.
     pub keys_expiry_seconds: Option<u64>,
+    /// The first expiry among the certificates that invitations have issued, and that are in use.
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
     pub backups: Option<BackupsReport>,
@@ -139,10 +144,12 @@ impl NodeReport {
             Ok(status) => (Some(status), None),
             Err(why) => (None, Some(why)),
         };
+        // Every client gets some fields of the replica's status, such as the role.
         let replica = status.as_ref().map(|status| &status.replica);
-        // A client whose certificate is scoped to one directory gets zeros in most fields, such as the process id.
+        // A client whose certificate is scoped to one directory gets zeros in the other fields. No process has the id
+        // 0, so that id shows such a status. The report then has `None` instead of the zeros.
         let complete = status.as_ref().filter(|status| status.pid != 0);
-        let stored = complete.map(|status| &status.replica);
+        let complete_replica = complete.map(|status| &status.replica);
         NodeReport {
             id,
             address,
@@ -151,8 +158,8 @@ impl NodeReport {
             role: replica.map_or("down", |r| &r.role).to_lowercase(),
             term: replica.map(|r| r.term),
             leader: replica.and_then(|r| r.leader),
-            last_log: stored.map(|r| r.last_log),
-            applied: stored.map(|r| r.applied),
+            last_log: complete_replica.map(|r| r.last_log),
+            applied: complete_replica.map(|r| r.applied),
             witness: None,
             lag: None,
             ready: None,
@@ -160,12 +167,12 @@ impl NodeReport {
             extents: None,
             catch_up: None,
             incarnation: complete.map(|status| status.incarnation),
-            state_hash: stored.map(|r| r.state_hash.clone()),
-            snapshot: stored.map(|r| r.snapshot),
-            purged: stored.map(|r| r.purged),
-            log_bytes: stored.map(|r| r.log_bytes),
-            compared: stored.map(|r| r.compared.clone()),
-            scrub: stored.map(|r| r.scrub.clone()),
+            state_hash: complete_replica.map(|r| r.state_hash.clone()),
+            snapshot: complete_replica.map(|r| r.snapshot),
+            purged: complete_replica.map(|r| r.purged),
+            log_bytes: complete_replica.map(|r| r.log_bytes),
+            compared: complete_replica.map(|r| r.compared.clone()),
+            scrub: complete_replica.map(|r| r.scrub.clone()),
             free_bytes: replica.map(|r| r.free_bytes),
             storage_full: replica.map(|r| r.storage_full),
             disk_bytes: None,
@@ -196,7 +203,7 @@ impl NodeReport {
         }
     }
 
-    /// Add what only the metrics of the node tell. Its status has a fixed form, which all releases decode.
+    /// Add what only the metrics of the node tell.
     pub fn with_metrics(self, metrics: &str) -> NodeReport {
         let number = |name| series::number(metrics, name);
         let format = |name| number(name).map(|format| format as u32);
@@ -218,6 +225,7 @@ impl NodeReport {
             fullest_quota_permille: value(metrics, names::QUOTA_FULLEST_RATIO).map(|used| (used * 1e3).round() as u64),
             extents: number(names::EXTENTS),
             catch_up: catching_up::parse(metrics, self.id),
+            // The metric is 0 if no pass has ended yet.
             scrub_ended_seconds: number(names::SCRUB_ENDED_TIMESTAMP_SECONDS).filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),
             backups: BackupsReport::parse(metrics),
@@ -274,7 +282,8 @@ pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
     leaders.max_by_key(|report| report.term).map(|report| report.id)
 }
 
-/// A part of a report, from the node with the newest state among those that have reported that part.
+/// One field of the reports, selected by `part`. Each node reports facts about the whole tree, and may be behind. So
+/// the value is taken from the node that has applied the most entries, among those that have reported this field.
 pub fn newest<T>(reports: &[NodeReport], part: fn(&NodeReport) -> &Option<T>) -> Option<&T> {
     let known = reports.iter().filter(|report| part(report).is_some());
     part(known.max_by_key(|report| report.applied)?).as_ref()

@@ -12,12 +12,12 @@
 use crate::monitor::label;
 use crate::net::NodeId;
 
-/// The value of the series with this name and these labels.
+/// The value of one series in the text `metrics`. `series` is the name, with the labels if there are any.
 pub fn value(metrics: &str, series: &str) -> Option<f64> {
     metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-/// The value of a series that counts something.
+/// Like [`value`], for a series whose values are whole numbers.
 pub fn number(metrics: &str, series: &str) -> Option<u64> {
     value(metrics, series).map(|value| value as u64)
 }
@@ -49,7 +49,7 @@ pub fn flagged(metrics: &str, name: &str, label: &str) -> Vec<String> {
     found.map(String::from).collect()
 }
 
-/// The reason of a metric that has a value only during a fault.
+/// The reason of a fault, from a line such as `keelfs_mount_down{reason="…"} 1`. Without a fault there is no such line.
 pub fn reason(metrics: &str, name: &str) -> Option<String> {
     flagged(metrics, name, label::REASON).into_iter().next()
 }

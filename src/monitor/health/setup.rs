@@ -1,4 +1,8 @@
-//! What should be the same on all nodes: the certificates that they accept, and the format of the state that they support.
+//! Problems in the setup of the nodes: their certificates, and their releases.
+//!
+//! All nodes should trust the same CAs, and know the same revoked certificates. Each node reports the length and a hash
+//! of both lists, so that they can be compared here. Certificates must also be replaced before they expire. And the
+//! format of the state rises only when all nodes support the new format, so one node with an old release holds it back.
 
 use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
@@ -7,6 +11,7 @@ use crate::net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
+/// All problems with certificates, and with the format.
 pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
     let mut problems = Vec::new();
@@ -65,7 +70,9 @@ struct ListDigest {
     hash: u64,
 }
 
-/// Which nodes have which list, as in `1 on node 1, 2; 2 on node 3`. `None`: all nodes have the same list.
+/// Group the nodes by the list that `digest_of` selects, and describe each group by the length of its list. For
+/// example, `1 on node 1, 2; 2 on node 3` says that the list of node 3 has two items. `None`: all nodes have the same
+/// list.
 fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> ListDigest) -> Option<String> {
     let mut groups: BTreeMap<ListDigest, Vec<String>> = BTreeMap::new();
     for (node, report) in keys {
@@ -76,7 +83,7 @@ fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> List
     (groups.len() > 1).then(|| shown.join("; "))
 }
 
-/// The format whose rules apply. `None`: no node reports it.
+/// The current format of the state: the highest one that any node has applied. `None`: no node reports it.
 pub fn format(reports: &[NodeReport]) -> Option<u32> {
     reports.iter().filter_map(|report| report.format).max()
 }
@@ -85,6 +92,8 @@ pub fn format(reports: &[NodeReport]) -> Option<u32> {
 fn held_back(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
     let newest = reports.iter().filter_map(|report| report.format_supported).max()?;
+    // A node that reports no format, because it is down or too old, counts as behind too: `None` is less than any
+    // `Some`.
     let behind: Vec<String> =
         reports.iter().filter(|report| report.format_supported < Some(newest)).map(name_and_version).collect();
     let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));

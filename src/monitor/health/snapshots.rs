@@ -1,4 +1,8 @@
-//! The snapshots of the tree, as the metrics of a node tell them.
+//! The snapshots of the tree, as the metrics of a node tell them, and their problems.
+//!
+//! A user takes a *manual* snapshot, or a *schedule* takes snapshots at intervals. Snapshots keep the data of deleted
+//! files on disk. So when space runs short, the cluster deletes scheduled snapshots *early*. It never deletes manual
+//! snapshots, and it *spares* the newest snapshot of each schedule.
 
 use super::problem::{NOTICE_TIME, Problem};
 use super::series::{labelled, number};
@@ -16,13 +20,14 @@ pub struct SnapshotsReport {
     pub newest: Option<String>,
     /// When the newest snapshot was taken, since 1970.
     pub newest_seconds: Option<u64>,
+    /// The data that only snapshots still have.
     pub disk_bytes: u64,
     pub memory_bytes: u64,
     /// The names of the snapshots that no schedule has taken.
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
-    /// The deleted data in the newest snapshot of each schedule, by the name of the snapshot.
+    /// For each spared snapshot, by its name: the data in it that the live tree no longer has.
     spared_bytes: BTreeMap<String, u64>,
     early_deletion: Option<EarlyDeletion>,
 }
@@ -30,7 +35,7 @@ pub struct SnapshotsReport {
 /// The last time that scheduled snapshots were deleted to make room.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct EarlyDeletion {
-    /// `disks`, `memory` or `count`.
+    /// What was full: `disks`, `memory`, or the `count` of snapshots.
     full: String,
     /// Since 1970.
     seconds: u64,
@@ -41,6 +46,7 @@ impl SnapshotsReport {
     pub fn parse(metrics: &str) -> Option<SnapshotsReport> {
         let by_name = |metric| labelled(metrics, metric, label::NAME).into_iter();
         let (newest, newest_seconds) = by_name(names::TREE_SNAPSHOT_NEWEST_TIMESTAMP_SECONDS).next().unzip();
+        // This metric has a series for every schedule: 1 if it fails, and 0 otherwise.
         let schedules = by_name(names::TREE_SNAPSHOT_SCHEDULE_FAILING);
         let failing_schedules = schedules.clone().filter(|(_, fails)| *fails > 0);
         let early_deletions = labelled(metrics, names::TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS, label::FULL);
@@ -70,9 +76,11 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// What to say if a disk is full. It names no manual snapshot, because the metrics do not tell what those contain.
+    /// The warning for a full disk, if snapshots keep space that the cluster will not free by itself. It names the
+    /// spared snapshots with their sizes. Manual snapshots are only mentioned, because the metrics do not give their
+    /// sizes.
     pub fn kept_space(&self) -> Option<Problem> {
-        // Less would not make room for a write.
+        // Freeing less than the body of one large write would not help.
         let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;
         let spared = self.spared_bytes.iter().filter(|(_, bytes)| is_much(**bytes));
         let mut staying: Vec<_> = spared.map(|(name, bytes)| format!("{name} with {}", size(*bytes))).collect();

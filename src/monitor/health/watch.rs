@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How long the first node may take to name the members.
+/// The time limit of each request for the members, for their addresses, or for the leader's view of the cluster.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rates are computed since the last sample, unless that is longer ago than this.
 const RATES_MAX: Duration = Duration::from_secs(30);
@@ -67,7 +67,7 @@ impl Overview {
         self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
     }
 
-    /// Add a problem that only the caller's machine can see.
+    /// Add a problem that only the caller's machine can see, and update the verdict, with which the summary begins.
     pub(crate) fn add_problem(&mut self, problem: Problem) {
         self.problems.push(problem);
         self.problems.sort_by_key(|problem| problem.severity);
@@ -76,7 +76,8 @@ impl Overview {
         self.state = state;
     }
 
-    /// The caller has got no answer from a majority, whatever the nodes believe.
+    /// Mark the cluster as unavailable. This is for a caller whose own request has reached no majority, although the
+    /// reports of the nodes may look healthy.
     pub(crate) fn note_missing_majority(&mut self) {
         if self.state != ClusterHealth::Unavailable {
             self.state = ClusterHealth::Unavailable;
@@ -116,6 +117,7 @@ pub struct Watch {
     client: ClusterClient,
     /// The members at the last response of any node. They are shown for as long as no node responds.
     known: Option<Members>,
+    /// The totals at the previous sample, from which the next rates are computed.
     last: Sample,
     /// Since when each node without a response is down.
     down: BTreeMap<NodeId, Instant>,
@@ -128,7 +130,7 @@ struct Members {
     addresses: BTreeMap<NodeId, SocketAddr>,
 }
 
-/// What the nodes had done at one moment.
+/// How many requests each node had answered up to one moment.
 struct Sample {
     at: Instant,
     work: BTreeMap<NodeId, Work>,
@@ -162,9 +164,11 @@ impl Watch {
         Some(overview)
     }
 
+    /// Take a sample of the members in `roster`, which may come from any node.
     pub(crate) async fn sample_of(&mut self, mut roster: Roster, addresses: BTreeMap<NodeId, SocketAddr>) -> Overview {
         let (reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
-        // Only the leader knows which nodes it reaches.
+        // Only the leader's roster says which nodes the leader reaches, so it replaces the given one. The leader is
+        // also asked for the activity: the recent changes, by client and by path.
         let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         let mut activity = Activity::default();
         if let Some((leader, address)) = leader {
@@ -172,7 +176,7 @@ impl Watch {
             roster = self.client.roster_of(leader, address, deadline).await.unwrap_or(roster);
             activity = self.client.activity_of(leader, address, deadline).await.unwrap_or_default();
         }
-        let rates = self.rates(&metrics);
+        let rates = self.advance_rates(&metrics);
         let paths = self.shows_paths.then(|| clients::paths(&activity));
         Overview { paths, ..overview(reports, &roster, &metrics, &rates, clients::clients(&activity)) }
     }
@@ -184,8 +188,8 @@ impl Watch {
         Some(Members { roster, addresses })
     }
 
-    /// Fill in since when each node is down. A new leader does not know that; then the first sample that has missed the
-    /// node counts.
+    /// Fill in for how long each node has been down. Usually the leader reports that. But a leader that was elected
+    /// after the node failed does not know; then the time from the previous sample is kept, or else it starts now.
     fn keep_down_times(&mut self, nodes: &mut [Member]) {
         let now = Instant::now();
         let before = std::mem::take(&mut self.down);
@@ -197,16 +201,17 @@ impl Watch {
         }
     }
 
-    /// The rates of each node since the last sample.
-    fn rates(&mut self, metrics: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Rates> {
+    /// The rates of each node since the previous sample. The totals in `metrics` replace that sample.
+    fn advance_rates(&mut self, metrics: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Rates> {
         let work = metrics.iter().map(|(node, metrics)| (*node, Work::parse(metrics))).collect();
-        let last = std::mem::replace(&mut self.last, Sample { at: Instant::now(), work });
-        let elapsed = self.last.at - last.at;
+        let previous = std::mem::replace(&mut self.last, Sample { at: Instant::now(), work });
+        let current = &self.last;
+        let elapsed = current.at - previous.at;
         if elapsed > RATES_MAX {
             return BTreeMap::new();
         }
-        let rates = self.last.work.iter().filter_map(|(node, work)| {
-            let earlier = last.work.get(node)?;
+        let rates = current.work.iter().filter_map(|(node, work)| {
+            let earlier = previous.work.get(node)?;
             Some((*node, work.since(earlier, elapsed)?))
         });
         rates.collect()

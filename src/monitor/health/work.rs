@@ -1,6 +1,8 @@
-//! How many changes and reads a node answers, and how fast. This comes from its metrics: two samples give a rate.
+//! How many changes and reads a node answers, and how fast.
 //!
-//! What mounts answer from their own memory is not counted: no node hears of it.
+//! The metrics of a node count its requests since its start. A [`Work`] is one sample of these totals, and the
+//! difference between two samples gives [`Rates`]. Reads that a mount answers from its cache reach no node, and so are
+//! not counted.
 
 use super::series::{value, with_label};
 use crate::monitor::{label, names};
@@ -64,6 +66,7 @@ impl Work {
 impl Total {
     /// The sum over these types of requests. `bytes_counter` names the metric with their data.
     fn parse(metrics: &str, types: &[&str], bytes_counter: &str) -> Total {
+        // The durations are a histogram. Its series `_count` counts the requests, and `_sum` adds up their seconds.
         let sum_of = |suffix| {
             let name = format!("{}_{suffix}", names::REQUEST_DURATION_SECONDS);
             types.iter().filter_map(|request_type| value(metrics, &with_label(&name, label::TYPE, request_type))).sum()
@@ -95,7 +98,7 @@ impl AddAssign for Rates {
 
 impl AddAssign for Rate {
     fn add_assign(&mut self, other: Rate) {
-        // The average time of the sum weighs each average by its number of answers.
+        // In the combined average time, each of the two averages counts in proportion to its rate of answers.
         let weighted = |rate: &Rate| rate.milliseconds.unwrap_or(0.0) * rate.per_second;
         let weighted_sum = weighted(self) + weighted(&other);
         self.per_second += other.per_second;

@@ -1,4 +1,7 @@
-//! The metrics of the nightly backups, from their records in the tree.
+//! The metrics of the nightly backups.
+//!
+//! Each machine that makes nightly backups records their outcome in an extended attribute of the tree's root. So every
+//! node can report them. Each metric has one value for each such machine.
 
 use super::text::Writer;
 use crate::backup::nightly::record::{NightlyRecord, Records};
@@ -12,8 +15,9 @@ pub fn write(writer: &mut Writer, state: &State) -> Result {
         Ok(Answer::Details(root)) => Records::parse(&root.xattrs),
         _ => Records::parse(&[]),
     };
+    let Records(by_machine) = &records;
     let mut gauges = |name, help, value: &dyn Fn(&NightlyRecord) -> u64| {
-        writer.gauges(name, help, label::MACHINE, records.0.iter().map(|(machine, record)| (machine, value(record))))
+        writer.gauges(name, help, label::MACHINE, by_machine.iter().map(|(machine, record)| (machine, value(record))))
     };
     let help = "1 if the last nightly backup of the machine has failed";
     gauges(names::BACKUP_FAILED, help, &|record| record.has_failed.into())?;

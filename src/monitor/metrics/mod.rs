@@ -10,8 +10,8 @@
 //! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody
 //! asks.
 //!
-//! Decision: no label has more values than there are types of requests or members. Paths, users and clients are in the
-//! log or in `keelfs status`. Prometheus would keep a series for each of them.
+//! Decision: there are no labels for paths, users or clients, because Prometheus keeps a series for each value of a
+//! label. Such details are in the messages of the process, or in `keelfs status`.
 
 mod backups;
 mod mount;

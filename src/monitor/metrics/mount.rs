@@ -5,6 +5,7 @@ use super::text::text;
 use crate::fuse::Activity;
 use std::sync::Arc;
 
+/// The current metrics of a mount, as text. `activity` has the counters that the mount updates while it works.
 pub fn mount_metrics(activity: Arc<Activity>) -> String {
     text(move |writer| {
         process::write(writer)?;
@@ -15,6 +16,7 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
             activity.requests(),
         )?;
         let behind = activity.write_behind();
+        // With write-behind, a change is "completed" once its system call has returned, before the cluster has it.
         writer.gauge(
             "keelfs_borrowed_inodes",
             "Files and directories that are delegated to the mount",

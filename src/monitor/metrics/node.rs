@@ -1,4 +1,8 @@
 //! The metrics of a node.
+//!
+//! Nearly all values are read from the replica at the moment when somebody asks. `NodeMetrics::write` calls one
+//! function for each topic, in the order of the output. Each metric is written with its help text, which says what it
+//! means.
 
 use super::storage::StorageFault;
 use super::text::{Writer, text};
@@ -24,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 type StorageCheck = dyn Fn() -> std::result::Result<(), StorageFault> + Send + Sync;
 
-/// Clones report the same node.
+/// The sources of a node's metrics. Clones share these sources.
 #[derive(Clone)]
 pub struct NodeMetrics {
     status: Arc<dyn Fn() -> NodeStatus + Send + Sync>,
@@ -64,7 +68,8 @@ impl NodeMetrics {
         NodeMetrics { traffic, keys, ..self }
     }
 
-    /// Also report the size of the disk that has this directory, and the result of the check, which may wait for that disk.
+    /// Also report the size of the disk that has this directory, and the result of the check, which may wait for that
+    /// disk.
     pub(crate) fn with_disk(
         self,
         data_directory: PathBuf,
@@ -78,7 +83,7 @@ impl NodeMetrics {
         NodeMetrics { crashes: Arc::new(crashes), ..self }
     }
 
-    /// Count the changes of leaders until `stop`.
+    /// Count the changes of leaders until `stop`. A time without a leader is no change if the same leader returns.
     pub async fn count_leaders(self, stop: CancellationToken) {
         let mut changes = self.replica.leader();
         let mut last_leader = None;
@@ -106,7 +111,9 @@ impl NodeMetrics {
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
         writer.gauge(names::CRASHES, help, (self.crashes)())?;
-        compute(|| own_mount::write(writer, &state, self.replica.node_start().log_end))?;
+        let log_end_at_start = self.replica.node_start().log_end;
+        // `compute` lets other tasks continue on another thread, in case this takes long.
+        compute(|| own_mount::write(writer, &state, log_end_at_start))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
         formats(writer, &state)?;
@@ -152,9 +159,10 @@ fn traffic(writer: &mut Writer, Traffic { written, read }: &Traffic) -> Result {
     writer.counter(names::READ_BYTES, help, read.load(Relaxed) as f64)
 }
 
-fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, node: &NodeMetrics) -> Result {
-    let leads = replica.leader == Some(*id);
-    let has_leader = node.replica.hears_leader(LEADERLESS_TIME);
+fn raft(writer: &mut Writer, status: &NodeStatus, metrics: &NodeMetrics) -> Result {
+    let replica = &status.replica;
+    let leads = replica.leader == Some(status.node);
+    let has_leader = metrics.replica.hears_leader(LEADERLESS_TIME);
     let help = "1 if a leader with a majority is within reach of this node, so that it can serve";
     writer.gauge("keelfs_raft_has_leader", help, u64::from(has_leader))?;
     writer.gauge(
@@ -167,7 +175,7 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
     writer.counter(
         "keelfs_raft_leader_changes",
         "New leaders that this node has seen since it started",
-        node.leader_changes.load(Relaxed) as f64,
+        metrics.leader_changes.load(Relaxed) as f64,
     )?;
     writer.gauge("keelfs_raft_last_index", "The last entry in the log of this node", replica.last_log)?;
     writer.gauge("keelfs_raft_applied_index", "The last entry that this node has applied", replica.applied)?;
@@ -175,10 +183,13 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
     writer.gauge("keelfs_differing_nodes", "Nodes whose state differed in the last comparison", differing)
 }
 
-/// Only the leader knows most of these values, so only the leader reports those.
+/// The condition of each member. Every node knows which members shut down. Only the leader knows the rest, so on other
+/// nodes those metrics have no values.
 fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     let roster = replica.roster();
+    // The members that respond, and are neither full nor behind. `None` unless this node leads.
     let ready = replica.ready_members();
+    // A machine announces its shutdown by opening a session with a known label.
     let stopping: BTreeSet<_> =
         replica.state().session_labels().filter_map(|label| Notice::parse(label)?.node()).collect();
     let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
@@ -274,14 +285,14 @@ fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Resu
     )
 }
 
-fn disk(writer: &mut Writer, node: &NodeMetrics) -> Result {
+fn disk(writer: &mut Writer, metrics: &NodeMetrics) -> Result {
     // As for the percentage of df(1), the blocks that are reserved for root do not count.
-    let disk = rustix::fs::statvfs(&node.data_directory).ok();
+    let disk = rustix::fs::statvfs(&metrics.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known(names::DISK_SIZE_BYTES, "Size of the file system with the data directory", size)?;
-    let fault = compute(|| (node.check_storage)()).err();
+    let fault = compute(|| (metrics.check_storage)()).err();
     super::storage::write(writer, fault)?;
-    writer.gauge(names::DISK_HANGS, "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
+    writer.gauge(names::DISK_HANGS, "1 while the disk completes no write", u64::from(metrics.replica.disk_hangs()))
 }
 
 fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Result {
@@ -298,7 +309,9 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
     writer.gauge("keelfs_scrub_repaired_parts", "Those of them that were repaired", scrub.mended)
 }
 
+/// The mounts with write-behind, and their *losses*: changes that a mount had confirmed, but the cluster never got.
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
+    // This lists all delegations. It recalls none, so the cause does not matter.
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
@@ -309,7 +322,8 @@ fn write_behind(writer: &mut Writer, state: &State) -> Result {
     writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }
 
-/// The programs that a loss has hit, by what became of them.
+/// The programs that have lost a lock or changes, by what became of them. A mount has *restarted* such a program, or
+/// has *fenced* it and refuses its changes. A container or service that waits for a restart by hand is *stranded*.
 fn programs(writer: &mut Writer, state: &State) -> Result {
     let (restarted, not_restarted): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
     let (stranded, fenced): (Vec<_>, Vec<_>) = not_restarted.into_iter().partition(|incident| incident.is_stranded());

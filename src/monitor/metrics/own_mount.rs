@@ -1,8 +1,9 @@
-//! Whether the mount beside the node works. A mount that cannot start, or that hangs, has no metrics of its own.
+//! Whether the node's own mount works: the separate process that `keelfs serve --mount` runs beside the node. The node
+//! reports this, because a mount that cannot start, or that hangs, cannot serve metrics.
 //!
 //! The node sends no request to the mount, because a thread that waits in a hanging mount would keep the node from
-//! ending. It looks at the mount's session instead. A live mount renews its session, and replaces one that has ended. A
-//! mount that no program has used has no session, so its hang stays unnoticed.
+//! ending. The node looks at the mount's session instead. A live mount renews its session, and opens a new one if that
+//! session has ended. A mount that no program has used yet has no session, so a hang of such a mount stays unnoticed.
 
 use super::text::Writer;
 use crate::client::session_label;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
-/// The reason of [`names::MOUNT_DOWN`] while the mount's process runs.
+/// The reason that [`names::MOUNT_DOWN`] gives for a mount that hangs.
 pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
 
 /// What the node's process knows of its mount.
@@ -29,21 +30,22 @@ pub(crate) enum OwnMount {
 #[derive(Clone, Copy)]
 pub(crate) struct MountProcess {
     pub pid: u32,
+    /// The node found this process running, and has not started it.
     pub is_older_than_node: bool,
 }
 
 type Check = Box<dyn Fn() -> OwnMount + Send + Sync>;
 
-/// The code that supervises the mount sets this. It is global, because that code is a part of the node's process, but the
-/// [`Node`](crate::node::Node) knows nothing of mounts.
+/// Tells what has become of the mount. The code that supervises the mount sets this function. That code runs in the
+/// node's process, but cannot pass the function through the [`Node`](crate::node::Node), which knows nothing of mounts.
 static CHECK: OnceLock<Check> = OnceLock::new();
 /// The last mount process that was seen with a session.
 static LAST_SEEN: Mutex<Option<SeenProcess>> = Mutex::new(None);
 
 struct SeenProcess {
     pid: u32,
-    /// How the label of its session begins. This is remembered, because the label has the name of the machine, which may
-    /// change.
+    /// How the label of its session begins: `MACHINE, process PID, mount `. This is remembered, because the machine may
+    /// be renamed later, while the label keeps the old name.
     label_start: String,
 }
 
@@ -71,13 +73,20 @@ fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
         Some(seen) => seen.label_start.clone(),
         None => session_label(process.pid, "mount "),
     };
-    // Before a power failure, another mount may have had the same process id, and its session may still exist.
+    // Before a power failure, another mount may have had the same process id, and its session may still exist. The id
+    // of a session is the log index at which it was opened. So if this node has started the mount, only sessions beyond
+    // the node's `log_end` can be the mount's. Otherwise all sessions are searched.
     let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end.0) };
-    let Some(session) = newest_session(state, &label_start, after) else { return had_session };
+    let Some(session) = newest_session(state, &label_start, after) else {
+        // A mount that never had a session is only unused. One that had a session should have opened a new one.
+        return had_session;
+    };
     *last_seen = Some(SeenProcess { pid: process.pid, label_start });
     is_silent(&session)
 }
 
+/// The newest session whose label begins with `label_start`, among those with an id above `after`. The state lists its
+/// sessions in pages, the oldest first.
 fn newest_session(state: &State, label_start: &str, mut after: SessionId) -> Option<SessionEntry> {
     let mut newest = None;
     while let Ok(Answer::Sessions(page)) = state.answer(&Query::Sessions { after, limit: u32::MAX })

@@ -1,5 +1,5 @@
-//! What nodes and mounts report about their process, under the names that all exporters for Prometheus use. A value that
-//! cannot be read is 0.
+//! What nodes and mounts report about their process, under the names that all exporters for Prometheus use. A value
+//! that cannot be read is 0.
 
 use super::text::Writer;
 use crate::proc;
@@ -12,8 +12,8 @@ use std::fmt::Result;
 use std::fs::{read_dir, read_to_string};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The unit of times in /proc, the same on all machines that Linux still supports.
-const TICK_MS: u64 = 10;
+/// The length of a clock tick, the unit of times in /proc. It is the same on all machines that Linux still supports.
+const CLOCK_TICK_MS: u64 = 10;
 
 pub fn write(writer: &mut Writer) -> Result {
     writer.info("keelfs_build", "The version of the program", &[("version", env!("KEELFS_VERSION"))])?;
@@ -40,8 +40,9 @@ fn elapsed(clock: ClockId) -> Duration {
 
 /// The start of this process, since 1970.
 fn started() -> Duration {
-    let ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.starttime);
-    let age = elapsed(ClockId::Boottime).saturating_sub(Duration::from_millis(ticks * TICK_MS));
+    // /proc counts the start from the boot of the machine. That gives the age of the process, and so its start date.
+    let start_ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.starttime);
+    let age = elapsed(ClockId::Boottime).saturating_sub(Duration::from_millis(start_ticks * CLOCK_TICK_MS));
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age)
 }
 

@@ -1,4 +1,7 @@
 //! The metrics of the snapshots of the tree.
+//!
+//! A user takes a snapshot by hand, or a *schedule* takes one at intervals. When the disks or the memory run short, the
+//! cluster deletes scheduled snapshots *early*. It *spares* the newest snapshot of each schedule, and all manual ones.
 
 use super::text::Writer;
 use crate::fs::{ClusterTime, Ino, LogIndex, Schedule, Shortage, SnapshotEntry, SnapshotSize};
@@ -10,8 +13,8 @@ use std::collections::BTreeMap;
 use std::fmt::Result;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// A count of the sizes is used for so many times as long as it took. So counting takes at most a hundredth of the time,
-/// however often somebody asks.
+/// If counting the sizes took 1 s, the result is reused for 100 s. So counting takes at most a hundredth of the node's
+/// time, however often somebody asks for the metrics.
 const REUSE_FACTOR: u32 = 100;
 /// The state machine repeats a failed run of a schedule within this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
@@ -20,18 +23,19 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub struct Sizes(Mutex<SizeCount>);
 
-/// One count of the sizes. Each map has the index of a snapshot as its key.
+/// The result of counting the sizes once. In each map, a snapshot is identified by the log index at which it was taken.
 #[derive(Clone, Default)]
 struct SizeCount {
     sizes: BTreeMap<LogIndex, SnapshotSize>,
-    /// The deleted data in the newest snapshot of each schedule.
+    /// For each spared snapshot of a schedule, the bytes of its data that the live tree no longer uses.
     spared_bytes: BTreeMap<LogIndex, u64>,
     /// Until when this count is used. `None`: nothing was counted yet.
     valid_until: Option<Instant>,
 }
 
 impl Sizes {
-    fn of(&self, replica: &Replica) -> SizeCount {
+    /// The cached sizes, which are counted again first if they have expired.
+    fn current(&self, replica: &Replica) -> SizeCount {
         compute(|| {
             let mut count = self.0.lock();
             let began = Instant::now();
@@ -47,12 +51,14 @@ impl Sizes {
     }
 }
 
-pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
+pub fn write(writer: &mut Writer, replica: &Replica, cache: &Sizes) -> Result {
     let state = replica.state();
+    // Every snapshot contains the root, so these are all snapshots, the oldest first.
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
-    let SizeCount { sizes, spared_bytes, .. } = sizes.of(replica);
+    let SizeCount { sizes, spared_bytes, .. } = cache.current(replica);
 
+    // A snapshot that is newer than the cached count has the size 0.
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
     let disk_bytes: u64 = all.iter().map(|snapshot| size(snapshot).disk_bytes).sum();
     let memory_bytes: u64 = all.iter().map(|snapshot| size(snapshot).memory_bytes).sum();
@@ -78,7 +84,8 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     });
     let help = "Deleted data in the newest snapshot of each schedule";
     writer.gauges(names::TREE_SNAPSHOT_SPARED_BYTES, help, label::NAME, spared)?;
-    let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
+    let deletion =
+        state.early_deletion().map(|early| (shortage_name(early.shortage), early.time.seconds.max(0) as u64));
     let help = "When scheduled snapshots were last deleted to make room, and what was full";
     writer.gauges(names::TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS, help, label::FULL, deletion)?;
 
@@ -95,14 +102,15 @@ fn name_and_seconds(snapshot: &SnapshotEntry) -> (String, u64) {
     (unicode(snapshot.name.as_bytes()), snapshot.time.seconds.max(0) as u64)
 }
 
-/// Whether the last run has failed. `newest`: the newest snapshot of the schedule.
-///
-/// When full disks cost a schedule its older snapshots, the state records the same failure, and keeps it until the next
-/// run. But then no snapshot is overdue, or at least no retry is near.
+/// Whether the last run of a schedule has failed. `newest` is the newest snapshot of that schedule.
 fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterTime) -> bool {
     if schedule.failure != Some(Shortage::Disks) {
         return schedule.failure.is_some();
     }
+
+    // The state records `Shortage::Disks` in two cases: the last run has failed, or it succeeded and older snapshots
+    // were deleted early since. A failed run shows by two signs together: the newest snapshot is older than the
+    // schedule's interval, and the next run is a retry, and so is near.
     let taken =
         newest.and_then(|snapshot| UNIX_EPOCH.checked_add(Duration::from_secs(snapshot.time.seconds.max(0) as u64)));
     let age = taken.and_then(|time| time.elapsed().ok());
@@ -111,7 +119,7 @@ fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterT
     is_overdue && is_retry_near
 }
 
-fn label(shortage: Shortage) -> &'static str {
+fn shortage_name(shortage: Shortage) -> &'static str {
     match shortage {
         Shortage::Count => "count",
         Shortage::Memory => "memory",

@@ -1,10 +1,10 @@
-//! Whether the node could go on writing, and start again.
+//! The two metrics for faults of the data directory, which would stop the node at a later write or at its next start.
 
 use super::text::Writer;
 use crate::monitor::names;
 use std::fmt::Result;
 
-/// Each text names the file or the directory.
+/// A fault of the data directory. The text is for the operator, and names the file or the directory.
 pub(crate) enum StorageFault {
     /// The next start would lack a file.
     Missing(String),

@@ -9,7 +9,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt::{self, Debug, Formatter, Result};
 
-/// Each method adds one metric. A metric with labels may have no value now.
+/// Collects the text of the metrics. Each method adds one metric: its name, its help text, and its values. A metric
+/// without any value is still declared in the text.
 pub struct Writer<'a>(DescriptorEncoder<'a>);
 
 /// The metrics that `write` adds, as text.
@@ -23,7 +24,7 @@ pub fn text(write: impl Fn(&mut Writer) -> Result + Send + Sync + 'static) -> St
     text
 }
 
-/// Adapts a function to the library, which encodes only the collectors of a registry.
+/// The crate `prometheus_client` encodes only the collectors of a registry. This makes a function into a collector.
 struct MetricSource<W>(W);
 
 impl<W> Debug for MetricSource<W> {
@@ -39,7 +40,7 @@ impl<W: Fn(&mut Writer) -> Result + Send + Sync + 'static> Collector for MetricS
 }
 
 impl Writer<'_> {
-    /// The name in the text ends in `_info`.
+    /// A metric that carries only labels. `_info` is appended to its name.
     pub fn info(&mut self, name: &str, help: &str, labels: &[(&str, &str)]) -> Result {
         self.0.encode_descriptor(name, help, None, MetricType::Info)?.encode_info(&labels)
     }
@@ -72,14 +73,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A gauge that is 1 while there is a reason, and has no value otherwise.
+    /// A gauge for a fault. With a `reason`, it is 1, and has the reason as a label. Without one, it has no value.
     pub fn fault(&mut self, name: &str, help: &str, reason: Option<String>) -> Result {
-        // The encoder does not escape labels.
+        // The encoder does not escape labels, so quotes and backslashes must not reach it.
         let series = reason.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
         self.gauges(name, help, label::REASON, series)
     }
 
-    /// The name in the text ends in `_total`.
+    /// A value that only grows. `_total` is appended to its name.
     pub fn counter(&mut self, name: &str, help: &str, value: f64) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         metric.encode_counter::<NoLabelSet, _, u64>(&value, None)

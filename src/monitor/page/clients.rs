@@ -1,5 +1,7 @@
-//! Who uses the tree: mounts and other clients, their locks, and quotas. A path is shown only if every user could list
-//! it.
+//! The status page's tables of who uses the tree: clients, locks, quotas and delegations.
+//!
+//! The page does not know who its visitor is. So it shows a path only if every user could find that path by listing
+//! directories.
 
 use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};
@@ -16,8 +18,9 @@ use serde_json::{Value, json};
 /// The most rows of each table. The commands `sessions`, `locks` and `quota` list all.
 const ROWS_MAX: usize = 100;
 
+/// Answers the route `/clients` with the four tables, as JSON.
 pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
-    // One more than is shown, to know whether there are more.
+    // Each query starts at the first id, 0. It asks for one row more than is shown, to learn whether there are more.
     let limit = ROWS_MAX as u32 + 1;
     let sessions = tree.ask(ask::sessions(SessionId(0), limit)).await?;
     let LockedFiles { files, next } = tree.ask(ask::locks(Ino::ROOT, Ino(0), limit)).await?;
@@ -25,6 +28,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
 
     let mut lock_rows = Vec::new();
     for file in &files {
+        // A file with hard links has several paths. A deleted file has none, and the empty path is never shown.
         let first_path = file.paths.first().map_or(&[][..], |path| &path[..]);
         let path = public_path(&tree, first_path).await;
         for LockEntry { lock, standing } in file.locks.iter().take(ROWS_MAX + 1) {
@@ -48,7 +52,8 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
-    // These rows have no paths, because the check of a path would wait for a holder that hangs.
+    // These rows have no paths. To check that a delegated path is public, the page would have to wait for the mount
+    // that has the delegation, and that mount may hang.
     let mut delegation_rows = Vec::new();
     for delegation in tree.delegations().await? {
         delegation_rows.push(json!({
@@ -63,10 +68,10 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     let client_rows = sessions.iter().map(|session| client_row(session, &reports)).collect();
 
     let tables = json!({
-        "clients": table(client_rows, false),
-        "locks": table(lock_rows, next.is_some()),
-        "quotas": table(quota_rows, false),
-        "borrowed": table(delegation_rows, false),
+        "clients": table(client_rows),
+        "locks": partial_table(lock_rows, next.is_some()),
+        "quotas": table(quota_rows),
+        "borrowed": table(delegation_rows),
     });
     Ok(json(encoded(&tables)))
 }
@@ -99,9 +104,15 @@ async fn public_path(tree: &Client, path: &[u8]) -> Option<String> {
     is_listed_for_all(tree, path).await.then(|| printable(path))
 }
 
-/// The first rows. `has_more`: the cluster has further rows, even if these are few.
-fn table(mut rows: Vec<Value>, has_more: bool) -> Value {
-    let more = has_more || rows.len() > ROWS_MAX;
+/// A table with the first [`ROWS_MAX`] rows, and a flag that says whether there are more.
+fn table(rows: Vec<Value>) -> Value {
+    let has_unfetched_rows = false;
+    partial_table(rows, has_unfetched_rows)
+}
+
+/// Like [`table`], for a query that may have ended early although it gave few rows.
+fn partial_table(mut rows: Vec<Value>, has_unfetched_rows: bool) -> Value {
+    let more = has_unfetched_rows || rows.len() > ROWS_MAX;
     rows.truncate(ROWS_MAX);
     json!({ "rows": rows, "more": more })
 }

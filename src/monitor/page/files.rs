@@ -1,15 +1,14 @@
-//! The tree, read-only, as far as every user of the cluster may read it.
+//! The status page's file browser. It lists directories and downloads files, as far as every user may read them.
 //!
-//! Whoever asks is nobody in particular: neither the owner of a file, nor a member of its group, nor named in its
-//! access list. The permissions of all others are the last three bits of the mode; an access list has the same ones. As
-//! the kernel does, this asks for `x` on each directory of the path, and for `r` on what is read. Symbolic links are
-//! shown and not followed.
+//! The page does not know who its visitor is. So the visitor gets the permissions of "others": the last three bits of
+//! the mode. These bits are right even if the file has an ACL. Like the kernel, this module requires `x` on each
+//! directory of the path, and `r` on what is read. Symbolic links are shown and not followed.
 //!
 //! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never
 //! encodes a name itself: it uses the `path` of each entry.
 //!
-//! Files are only ever downloads. No browser renders them, because a page in the tree could otherwise act as the status
-//! page.
+//! Files are always sent as downloads. If a browser rendered an HTML file from the tree, the scripts in that file could
+//! do all that the status page may do.
 
 use super::json::{encoded, json};
 use crate::client::{Client, Error, ErrorKind, Reader, TreePath};
@@ -27,8 +26,10 @@ use futures_util::stream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::Serialize;
 
+/// The bits `r` and `x` for others, in a mode.
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;
+/// The bytes that are percent-encoded in a URL.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A file or directory that every user may reach.
@@ -134,14 +135,16 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
 
 async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, Denied> {
     let PublicFile { attributes, path } = find(&client, &uri).await?;
-    let Some((_, name)) = path.split().filter(|_| attributes.kind == FileKind::File) else {
-        return Err(Denied::Kind("Only files can be downloaded."));
+    let name = match path.split() {
+        Some((_parent, name)) if attributes.kind == FileKind::File => name,
+        _ => return Err(Denied::Kind("Only files can be downloaded.")),
     };
     if !permits(&attributes, READ) {
         return Err(Denied::Permission);
     }
-    let reader = client.open_inode(&path, attributes.ino, BODY_BYTES_MAX as u32).await?;
-    // Browsers need UTF-8 here.
+    let first_chunk_bytes = BODY_BYTES_MAX as u32;
+    let reader = client.open_inode(&path, attributes.ino, first_chunk_bytes).await?;
+    // A name need not be UTF-8, but the name that a browser gives to a download must be.
     let name = String::from_utf8_lossy(name).into_owned();
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_string()),
@@ -156,8 +159,9 @@ async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, De
     Ok((headers, Body::from_stream(stream::try_unfold(reader, next))).into_response())
 }
 
-/// What the path in the URL leads to, after its first part, the route.
+/// The file or directory that a URL such as `/list/a/b` names.
 async fn find(client: &Client, uri: &Uri) -> Result<PublicFile, Denied> {
+    // Skip the empty text before the first slash, and the route.
     let names = uri.path().split('/').skip(2).map(|part| percent_decode_str(part).collect());
     walk(client, names.collect(), SEARCH).await
 }
@@ -210,7 +214,8 @@ async fn row(client: &Client, DirectoryEntry { name, attributes, .. }: Directory
     }
 }
 
-/// A link never changes its target, so the nearest node's answer is right.
+/// The target of a symbolic link. `peek` asks the nearest node, whose state may be old. That is safe here, because a
+/// link never changes its target.
 async fn target(client: &Client, ino: Ino) -> Option<String> {
     let target = client.peek(ask::read_link(ino)).await.ok()?;
     Some(printable(&target))

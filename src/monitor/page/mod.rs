@@ -7,11 +7,11 @@
 //! | `/clients` | mounts, locks and quotas, as JSON |
 //! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
 //!
-//! The document needs nothing else, so it continues to work when the node does not, and says so. Its script asks every
-//! two seconds.
+//! The document contains its style and script, and the script asks for new data every two seconds. So an open page
+//! keeps running when the node fails, and shows that the node does not answer.
 //!
-//! Names of files are chosen by users, and may contain markup. The script only ever sets text. If it did not, the
-//! policy (`Content-Security-Policy`) would still let the browser run no other script, and load nothing from elsewhere.
+//! Names of files are chosen by users, and may contain HTML. So the script inserts them only as text. As a second
+//! defence, the header `Content-Security-Policy` lets the browser run no other script, and load nothing from elsewhere.
 
 mod clients;
 mod files;
@@ -41,10 +41,10 @@ const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// `client` asks all nodes for their state; `proxy` reads the tree.
 pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
     let tree = crate::client::Client::new(proxy, TREE_TIMEOUT);
-    let overview = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
+    let cache = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
     Router::new()
         .route("/", get(document))
-        .route("/overview", get(self::overview).with_state(overview))
+        .route("/overview", get(overview).with_state(cache))
         .route("/clients", get(clients::clients).with_state(tree.clone()))
         .merge(files::routes(tree))
         .layer(map_response(protect))
@@ -71,7 +71,7 @@ async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
     json(text)
 }
 
-/// The nonce marks the only style and script that the browser may use.
+/// The HTML document. Its style and its script carry a random nonce, and the policy allows only what has that nonce.
 async fn document() -> Response {
     let nonce = Uuid::new_v4().simple();
     let policy = format!(
@@ -92,8 +92,9 @@ async fn document() -> Response {
 /// Adds headers to every response, so that no browser caches it, guesses its type, or embeds it in another site's page.
 async fn protect(mut response: Response) -> Response {
     let headers: &mut HeaderMap = response.headers_mut();
-    let nothing = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
-    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(nothing);
+    // The document has set a policy of its own. Every other response may load and run nothing.
+    let strictest = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
+    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(strictest);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
