@@ -65,8 +65,8 @@ impl MemoryLimit {
         }
         state.measured = now;
 
-        let limit = self.process_bytes_max(mounted);
-        let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > limit;
+        let process_limit = self.process_bytes_max(mounted);
+        let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > process_limit;
         let may_grow = state.cache_bytes < self.cache_bytes_max && now >= state.adjusted + REVIEW_INTERVAL;
         if !must_shrink && !may_grow {
             return;
@@ -74,7 +74,7 @@ impl MemoryLimit {
 
         // Return the free pages before measuring again, so that they do not count against the cache.
         return_free_pages();
-        let fitting = self.fitting_cache_bytes(state.cache_bytes, limit);
+        let fitting = self.fitting_cache_bytes(state.cache_bytes, process_limit);
         if must_shrink {
             // Shrink by one step even if returning the pages was enough. Programs that keep reading would make the
             // mount take those pages again at once, and reach the limit again and again.
@@ -101,10 +101,10 @@ impl MemoryLimit {
         self.cache_bytes_max.saturating_add(beside_cache)
     }
 
-    /// The size of the cache with which the process stays an eighth of `memory=` below its `limit`. Without that
+    /// The size of the cache with which the process stays an eighth of `memory=` below `process_limit`. Without that
     /// distance, each further read would reach the limit again.
-    fn fitting_cache_bytes(&self, cache_bytes: u64, limit: u64) -> u64 {
-        let target = limit - self.cache_bytes_max / 8;
+    fn fitting_cache_bytes(&self, cache_bytes: u64, process_limit: u64) -> u64 {
+        let target = process_limit - self.cache_bytes_max / 8;
         // The present size, plus what the process is below the target, or minus what it is above.
         cache_bytes.saturating_add(target).saturating_sub(resident_bytes())
     }

@@ -11,7 +11,7 @@
 //! The kernel names an inode by a number of its own (`INodeNo`), and an open file by a *handle*. Inodes in snapshots,
 //! which are read-only, have special numbers called *aliases*. A task converts a number to an inode of the tree with:
 //!
-//! * [`Call::ino`], if the request may also concern a snapshot;
+//! * [`Call::ino`], if the request may also concern a snapshot. Outside a task, `self.mounted.ino` does the same;
 //! * [`Call::live_ino`], which fails with `EROFS` for an inode in a snapshot;
 //! * [`Call::ino_to_change`], which fails likewise. But if a program changes the directory `.snapshots` itself, this
 //!   creates a real directory in its place.
@@ -92,7 +92,8 @@ impl Adapter {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        // The route tells the reply how the kernel has reached the inode, so that the mount can track directories.
+        // The kernel allows a directory only one name, so the mount tracks where the kernel has found each directory.
+        // The route gives the reply that information.
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
@@ -247,6 +248,7 @@ impl Filesystem for Adapter {
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let from = translate::location(call.live_ino(parent).await?, &name)?;
             let to = translate::location(call.ino_to_change(new_parent).await?, &new_name)?;
+            // To track where the kernel has a moved directory, the mount needs the kernel's numbers of the parents.
             let nodes = RenameNodes { from: parent, to: new_parent };
             call.rename(from, to, translate::rename_options(flags)?, nodes).await
         });
@@ -314,8 +316,8 @@ impl Filesystem for Adapter {
     fn flush(&self, request: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
-            // No lock ends, so reply without a task. A task would tell the polling of the device about the request, so
-            // do that here.
+            // No lock ends, so reply without a task. `self.polling` must hear of the request nevertheless: it counts a
+            // thread's consecutive requests, to decide whether to poll `/dev/fuse` for the next one, or to sleep.
             reply.ok();
             let is_answered = true;
             return self.polling.after_request(request.pid(), is_answered);
@@ -369,6 +371,7 @@ impl Filesystem for Adapter {
         }
 
         reply.ok();
+        // As in `flush`. But the kernel sends `release` by itself, so the request belongs to no thread.
         let is_answered = true;
         self.polling.after_request(UNKNOWN_THREAD, is_answered);
     }
@@ -409,6 +412,7 @@ impl Filesystem for Adapter {
         // A *page read* fills the kernel's page cache, and not a buffer of the caller. It is the only kind of read
         // without a lock owner (fs/fuse/file.c, `fuse_send_read`).
         let is_page_read = lock_owner.is_none();
+        // The bytes that all reads fetch at a time are limited. `turn` is ready when this read fits into that limit.
         let turn = self.turn_to_read(size);
         self.run(request, NO_DATA, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
@@ -572,7 +576,8 @@ impl Filesystem for Adapter {
         let handle = handle.map(|handle| handle.0);
         // With `kill_suid_gid`, the kernel asks to clear the setuid and setgid bits. It sets that flag for every change
         // of the owner or group. In that case the flag is ignored, and the state machine decides which bits to clear.
-        let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
+        let sets_owner = uid.is_some() || gid.is_some();
+        let keeps_setuid = !kill_suid_gid || sets_owner;
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let ino = call.ino_to_change(inode).await?;
             call.set_attributes(ino, handle, changes, keeps_setuid).await
@@ -629,6 +634,7 @@ impl Filesystem for Adapter {
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }
+        // `size` is that of the caller's buffer. It counts as the request's data for the limit of requests in flight.
         self.run(request, size as usize, reply, move |call| async move { call.get_xattr(inode, &name).await });
     }
 
@@ -700,6 +706,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let owner = LockOwner::Flock(owner.0);
+        // A `flock` covers the whole file.
         let range = LockRange { start: 0, end: u64::MAX };
         self.set_lock(request, LockArguments { inode, handle, owner, pid, range, kind, sleep }, reply);
     }

@@ -19,7 +19,8 @@ const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 pub(crate) struct MountedAt {
     pub path: PathBuf,
     /// The kernel's device number of the mount, which tells it from another mount at the same path. `None`: this
-    /// process must not unmount anything at the path.
+    /// process must not unmount anything at the path, because the mount is in another namespace, was not found in the
+    /// table of mounts, or was [abandoned](Mount::abandon).
     pub device: Option<String>,
 }
 

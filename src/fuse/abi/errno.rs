@@ -44,6 +44,8 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         // EBUSY, which would look like a version mismatch.
         Refusal::Raced => Errno::ETIMEDOUT,
         Refusal::SessionEnded | Refusal::SessionEndedBefore => Errno::EIO,
+        // No waiting program gets these two. `GivenUp` answers a request that the client no longer awaits. After
+        // `Delegated`, the node waits for the end of the delegation, and does not pass the refusal on.
         Refusal::GivenUp | Refusal::Delegated(_) => Errno::ETIMEDOUT,
         Refusal::TooManySessions => Errno::EUSERS,
         Refusal::TooManyOutstanding => Errno::ENOBUFS,
@@ -63,7 +65,8 @@ pub enum CallKind {
 pub fn of_failure(failure: &Failure, kind: CallKind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
-        // With each of these failures, the cluster has certainly not executed the call.
+        // The time has run out while the call waited for a majority, for a delegation to another client (`Borrowed`),
+        // or for this mount's earlier changes (`Backlog`). The cluster has certainly not executed the call.
         Failure::NoMajority | Failure::Borrowed | Failure::Backlog => match kind {
             CallKind::Change => NOT_APPLIED,
             CallKind::Query => Errno::ETIMEDOUT,

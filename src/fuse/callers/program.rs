@@ -40,6 +40,7 @@ impl Program {
         let callers_head = Process::of_thread(tid).map(head_of_sid);
         let heads = std::iter::successors(callers_head, |head| parent_of_helper(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
+        // The program's cgroup is that of its first process. If that is unknown, the root cgroup stands in.
         let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup::is_service(&cgroup);
         Program { heads, cgroup: xxh3_64(cgroup.as_bytes()), is_service }
@@ -59,6 +60,7 @@ impl Program {
     /// threads with that SID then have the same head, and so the same program.
     pub fn sid_with_leader(&self) -> Option<u32> {
         let head = self.heads.first()?;
+        // An id of 0 stands for a process outside the mount's pid namespace, so two such ids need not be one process.
         let is_leader = head.pid == head.sid && head.pid != UNKNOWN_THREAD;
         is_leader.then_some(head.sid)
     }
@@ -80,8 +82,8 @@ impl Program {
 
 /// The head of a process's SID: its leader, or if the leader has ended, the oldest ancestor with that SID.
 fn head_of_sid(member: Process) -> Process {
-    // All threads of the kernel have one SID, whose leader began at the boot. So that they do not all count as that
-    // old, each is its own head.
+    // All threads of the kernel have one SID, whose leader began at the boot. With that leader as their head, they
+    // would all seem to have run since the boot. So each of them is its own head.
     if member.is_kernel_thread() {
         return member;
     }

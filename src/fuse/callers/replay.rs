@@ -50,8 +50,9 @@ pub struct ReplayState {
     names: Mutex<Vec<ShownName>>,
     /// How many inode numbers the placeholders have used up.
     used_numbers: AtomicU64,
-    /// The inode for which the current system call has sent a `setattr` request. Other replies about that inode may
-    /// have to wait until the call has returned, so the mount must know the inode then.
+    /// The inode for which the current system call has sent a `setattr` request. The kernel accepts the reply to a
+    /// `setattr` even after a newer reply, so newer replies about that inode wait. When the call has returned, the
+    /// mount ends their wait, for which it needs this inode.
     setattr_inode: Mutex<Option<Ino>>,
     /// The last log entry whose events were raised. `None`: the mount is not following the events.
     replayed: watch::Sender<Option<LogIndex>>,

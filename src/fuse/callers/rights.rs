@@ -50,12 +50,16 @@ pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Op
         return true;
     }
 
-    let reads_or_searches = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
+    // `CAP_DAC_READ_SEARCH` is enough to read any inode, and to search a directory. One of the `capabilities` suffices.
+    let only_reads = wanted == READ;
+    let reads_or_searches_directory = file.kind == FileKind::Directory && wanted & WRITE == 0;
+    let reads_or_searches = only_reads || reads_or_searches_directory;
     let capabilities = if reads_or_searches { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE };
     thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
-/// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel.
+/// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel. If
+/// `/proc` does not show the thread, only the group of the request counts.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     if credentials.gid == file.gid {
         return true;

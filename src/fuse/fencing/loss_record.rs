@@ -146,7 +146,8 @@ impl LossRecord {
         writers
     }
 
-    /// An earlier mount has ended. If any `writers` had changes in its queue then, it was killed, so record a loss.
+    /// An earlier mount has ended, and `writers` still had changes in its queue. If there are any such writers, that
+    /// mount was killed, so record a loss.
     pub fn add_kill(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(

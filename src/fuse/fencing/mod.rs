@@ -93,6 +93,8 @@ impl Fencing {
     /// A holder whose lock was lost may still have unwritten data, in mapped pages or in its own buffers. So before the
     /// holder is removed, its pages and open files are marked as fenced.
     pub fn remove_former_holders(&self, ino: Ino) {
+        // A lock is completely released when the lock table no longer has it, and no release on this file is still on
+        // its way to the cluster.
         let is_done = |holder: &LocalHolder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
         self.holders.remove(ino, is_done, |holder| {
             let was_lost = holder.requester.session != self.proxy.live_session();
@@ -120,7 +122,7 @@ impl Fencing {
     /// Whether the process of this `lineage` has inherited the holder's lock with a descriptor, as a daemon does from
     /// the parent that has forked it. Three things must be true:
     ///
-    /// * The lock is still held, although the holder's own processes have ended.
+    /// * The lock is still held, although the holder's processes, the locker and any opener of the file, have ended.
     /// * The process has no newer lock on the file, in the `live` session.
     /// * The process has the file open. The `refresher`, a helper thread of the mount, can look that up in `/proc`.
     ///   Without a refresher, the answer is no.

@@ -10,7 +10,7 @@
 use keelfs_fs::Ino;
 pub use keelfs_fs::SNAPSHOTS_NAME as SNAPSHOTS;
 
-/// The smallest alias, and also how many aliases there are. The numbers from twice this one on are for the
+/// Aliases are the numbers `FIRST..2 * FIRST`. The numbers from `2 * FIRST` on are for the
 /// [made-up inodes](crate::callers::replay) of the mount option `notify`.
 const FIRST: u64 = 1 << 61;
 
@@ -19,7 +19,8 @@ const FIRST: u64 = 1 << 61;
 pub struct Alias {
     /// The live directory through whose `.snapshots` it was reached.
     pub entered: Ino,
-    /// The inode in a snapshot. For `.snapshots` itself, this equals `entered`.
+    /// The inode in a snapshot. Its number includes that of the snapshot, and so differs from all live inodes. For
+    /// `.snapshots` itself, this equals `entered`.
     pub ino: Ino,
 }
 

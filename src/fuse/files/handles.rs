@@ -3,7 +3,8 @@
 //! An inode that has lost its last name, an orphan, must stay while a program uses it. But an `open` writes no log
 //! entry. So this file tells the proxy which inodes are *in use*, and the cluster asks the proxy's session about each
 //! orphan. Once the session has answered that it does not use an orphan, the cluster may delete it, so no new use may
-//! begin. Callers must therefore have a session, and must count an open before they read the inode.
+//! begin. Callers must therefore have a session, and must count an open before they read the inode. Otherwise the
+//! cluster could delete the inode between the read and the count.
 //!
 //! An inode can be in use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind
 //! mount. The mount sees no such use. It only sees that the kernel *knows* the inode: from a reply that returns the
@@ -175,6 +176,7 @@ impl Handles {
     /// Record a change of the file, if it is open.
     pub fn note_written(&self, ino: Ino) {
         if let Some(refs) = self.references.lock().get_mut(&ino) {
+            // A file that nobody has open gets no record, because no close would report the change.
             refs.is_written = refs.opens > 0;
         }
     }
@@ -194,8 +196,8 @@ impl Handles {
     /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
     /// lost its names, and this session has already reported that it does not use it.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
-        let is_counted = self.change(ino, |refs| refs.opens += 1);
-        is_counted.then(|| OpenGuard { handles: Some(self.clone()), ino })
+        let may_use = self.change(ino, |refs| refs.opens += 1);
+        may_use.then(|| OpenGuard { handles: Some(self.clone()), ino })
     }
 
     /// As [`Handles::open`], for a file that was created without a name.
@@ -209,7 +211,8 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_nameless)
     }
 
-    /// A file that was created without a name has got one. That also ends a copy by overlayfs.
+    /// A file that was created without a name has got one. If overlayfs was copying a file into it, that copy is
+    /// complete, so its [`PrivilegeSetter`] is removed too.
     pub fn set_named(&self, ino: Ino) {
         self.change(ino, |refs| refs.is_nameless = false);
         self.replace_privilege_setter(ino, None);
@@ -225,8 +228,8 @@ impl Handles {
     /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
     /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
-        let is_counted = self.change(ino, |refs| refs.lookups += 1);
-        is_counted.then(|| LookupGuard { handles: Some(self.clone()), ino })
+        let may_use = self.change(ino, |refs| refs.lookups += 1);
+        may_use.then(|| LookupGuard { handles: Some(self.clone()), ino })
     }
 
     /// As [`Handles::count_lookup`], for an inode in `.snapshots`. `None`: the kernel knows another inode by the same
@@ -329,6 +332,7 @@ impl Handles {
         // Store the references, or drop all records of an inode that the kernel no longer knows.
         if refs.opens > 0 || refs.lookups > 0 {
             let is_new = all.insert(ino, refs).is_none();
+            // `crowded` wakes the thread that asks the kernel to forget inodes, which an older kernel cannot do.
             if is_new && all.len() > self.known_max && self.forgets_on_request() {
                 self.crowded.notify_one();
             }

@@ -54,7 +54,7 @@ impl Readers {
     /// Block until no reader can still use a page that was dropped before this call, for [`LATE_TIME`] at most.
     pub fn wait(self) {
         let begun = Instant::now();
-        // A thread that sleeps now is not between the two steps.
+        // A thread that sleeps now is not between the two steps, so only the threads that are awake need watching.
         let mut awake = Vec::from_iter(self.threads.iter().filter_map(|(tid, _)| Awake::of(*tid)));
         // The progress of unknown threads cannot be observed, so they get a fixed time.
         if self.unknown.is_some() {
@@ -62,6 +62,7 @@ impl Readers {
         }
         while !awake.is_empty() && begun.elapsed() < LATE_TIME {
             std::thread::sleep(POLL_PAUSE);
+            // Keep the threads that have neither slept nor run in user mode since.
             awake.retain(Awake::may_be_stalled);
         }
     }

@@ -3,8 +3,9 @@
 //! a file: a lock that keeps the programs of all other mounts from locking it.
 //!
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open. Other programs use names like those of LMDB. So such a file is only a *candidate*,
-//! until a program locks it as LMDB does.
+//! it does right before an open. A name that ends in `-shm` is enough. But LMDB's names, `lock.mdb` and `*-lock`, also
+//! fit files of other programs. So a file with such a name is only a *candidate*, until a program locks it as LMDB
+//! does.
 //!
 //! LMDB first tries an exclusive lock on the first byte. If it gets that lock, it builds the index anew. Otherwise it
 //! waits for a shared lock, and then assumes that the former holder has left a valid index (`mdb_env_excl_lock`). But a
@@ -27,7 +28,7 @@ const INDEX_SUFFIX: &[u8] = b"-shm";
 /// LMDB's index in the directory of a database, and the suffix for a database that is one file.
 const LMDB_NAME: &[u8] = b"lock.mdb";
 const LMDB_SUFFIX: &[u8] = b"-lock";
-/// The range that LMDB locks when it opens a database: the first byte.
+/// The range that LMDB locks when it opens a database: the first byte. A range includes its `end`.
 pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
 /// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
 const RECENT_MAX: usize = 32_768;

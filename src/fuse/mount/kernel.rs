@@ -12,9 +12,9 @@ const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
 
 /// Why no mount may be tried on this kernel. `None`: nothing is known against it.
 ///
-/// The only known obstacle is gVisor. The FUSE handshake after `mount(2)` would show what gVisor lacks, but that is too
-/// late: on gVisor, each process that reads the table of mounts hangs until the handshake, also the mount's own
-/// process.
+/// The only known obstacle is gVisor, which must be recognized before `mount(2)`. The FUSE handshake after that call
+/// would show what gVisor lacks. But between the call and the handshake, gVisor blocks each process that reads the
+/// table of mounts. The mount's own process reads that table then, and so would hang.
 pub(crate) fn obstacle() -> Option<String> {
     let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
     is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())

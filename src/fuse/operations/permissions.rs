@@ -29,14 +29,16 @@ impl Call {
     /// may discard them, and permit a search by the old ones. So record that the caller's next lookup there must be
     /// checked.
     ///
-    /// Only a lookup that follows such a check by the kernel is checked again. Checking all lookups would break
-    /// overlayfs, which repeats lookups in its layers with the id of a user who may have no access to the layer.
+    /// The kernel asks for a directory's attributes to check a search, so the mount checks only a lookup that follows
+    /// a reply with them. Checking all lookups would break overlayfs, which repeats lookups in its layers with the id
+    /// of a user who may have no access to the layer.
     pub fn note_recheck(&self, inode: &Attributes) {
         if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
             return;
         }
         let needs_recheck = self.inodes().with(inode.ino, |inode| inode.needs_recheck()).unwrap_or(false);
         if needs_recheck {
+            // The caller may make no lookup at all, as after a `stat`, so the record must expire.
             let until = Instant::now() + self.mounted.options.timeout;
             self.mounted.kernel.note_recheck(inode.ino, self.tid, self.credentials.uid, until);
         }
@@ -51,8 +53,8 @@ impl Call {
         let kernel = &self.mounted.kernel;
         let uid = self.credentials.uid;
         let outage = self.mounted.outage.as_ref();
-        let was_checked_in_outage = outage.is_some_and(|outage| outage.is_unchecked(directory, self.tid));
-        if was_checked_in_outage {
+        let needs_check_after_outage = outage.is_some_and(|outage| outage.is_unchecked(directory, self.tid));
+        if needs_check_after_outage {
             Box::pin(self.check_current_access(directory, EXECUTE)).await?;
             self.take_unchecked(directory);
         } else if kernel.is_recheck_due(directory, self.tid, uid) {
@@ -156,6 +158,7 @@ impl Call {
     pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
         let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
         let sets_owner = uid.is_some() || gid.is_some();
+        // Only an explicit time is reserved for the owner. Whoever may write to a file may set its times to "now".
         let sets_times = [atime, mtime].into_iter().any(|time| matches!(time, Some(TimeChange::To(_))));
         let is_reserved_for_owner = sets_owner || mode.is_some() || sets_times;
         if self.credentials.uid == 0 || !is_reserved_for_owner {
@@ -214,17 +217,17 @@ impl Call {
     /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
     /// that it saw at the name, but another mount may have replaced that file since.
     ///
-    /// The first check uses the connected node's own state, which may be stale. A refusal is `ESTALE`, which makes the
-    /// kernel look up the name and check again. The kernel does so only once, so a stale state must not cause a
-    /// refusal, and the mount confirms it with linearizable queries.
+    /// If the caller may not, the error is `ESTALE`, which makes the kernel look up the name and check again. The
+    /// kernel does so only once, so stale attributes must not cause that error. The first check uses the connected
+    /// node's own state, which may be stale. So if that check fails, the mount repeats it with linearizable queries.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {
             return Ok(());
         }
-        let nearest = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
-        let nearest = nearest.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
-        if !is_restricted(&nearest, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
+        let peeked = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
+        let peeked = peeked.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
+        if !is_restricted(&peeked, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }
         let directory = self.ask_for_change(ask::attributes(directory)).await?;

@@ -103,11 +103,13 @@ impl Call {
                 }
                 self.submit(command).await.map(drop)
             }
-            // A file of `O_TMPFILE` gets its expiry before its name, so that it never appears without the expiry.
+            // A program may set the expiry of an `O_TMPFILE` file before it gives the file a name, so that the file
+            // never appears without the expiry. `SetExpiry` would refuse a file without a name as deleted.
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            // The expected version 0 means "no file". The state machine has its own error for that, so skip the check.
+            // The expected version 0 means "only if the file does not exist". The state machine refuses that with
+            // `EEXIST`, whereas `check_swap` would say `EBUSY`. So such a swap goes to the last arm, without the check.
             Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
@@ -135,6 +137,7 @@ impl Call {
         if self.handles().is_running(ino) && !self.is_script(ino).await? {
             return Err(Errno::ETXTBSY);
         }
+        // Anything but a regular file with a name is left to the state machine, which refuses it with another error.
         let is_named_file = found.kind == FileKind::File && found.nlink > 0;
         if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
     }
@@ -154,7 +157,8 @@ impl Call {
     /// `user.keelfs.cas-staged`: swap in a content that the program has passed [in parts](crate::files::staged).
     async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
-        let (content, _memory) = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
+        // The content counts against the limit of memory for staged contents until the permit is dropped.
+        let (content, _memory_permit) = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
         self.check_swap(ino, expected).await?;
         if content.len() <= BODY_BYTES_MAX {
             let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
@@ -218,6 +222,7 @@ impl Call {
     pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         if let Some(kind) = AclKind::named(name.as_bytes()) {
             self.check_owner(&self.attributes(ino).await?)?;
+            // Only a new access ACL can clear the setgid bit. A removal keeps the bit.
             return self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await.map(drop);
         }
         let command = syntax::remove_attribute(ino, name.as_bytes()).map_err(|refusal| of_refusal(&refusal))?;
@@ -233,6 +238,7 @@ impl Call {
         let attributes = self.attributes(ino).await?;
         self.check_owner(&attributes)?;
         let keep_setgid = match kind {
+            // The caller's rights are slow to read, and matter only if the file has the bit.
             AclKind::Access => {
                 attributes.mode & libc::S_ISGID != 0 && rights::may_keep_setgid(self.tid, self.credentials, &attributes)
             }
@@ -263,6 +269,7 @@ impl Call {
             self.inodes().with(ino, |inode| inode.begin_acl_read());
         }
         let value = self.ask(ask::xattr(ino, full_name(name))).await;
+        // The read has counted as a cached ACL from its start. If it has found no ACL, take that count back.
         if is_acl && value.is_err() {
             self.inodes().with(ino, |inode| inode.end_empty_acl_read());
         }
@@ -295,6 +302,7 @@ fn needs_administrator(name: &[u8]) -> bool {
 fn is_past_date(value: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let date = syntax::strip_inside(value).unwrap_or(value);
+    // No date before 1970 is parsed, so `unsigned_abs` only converts the type.
     syntax::parse_date(date).is_some_and(|begins| begins.unsigned_abs() <= now)
 }
 

@@ -6,8 +6,9 @@
 //! So this is a separate process, which does not have the FUSE device open.
 //!
 //! The mount answers the calls without changing anything, but on any other file system they would make real changes.
-//! So before each call, the process makes a *probe*: a lookup that only its own mount answers with a special error. And
-//! no path may leave that mount. Nothing stays open between calls, so that the mount can be unmounted.
+//! So before each call, the process makes a *probe*: it looks up a special name. Only the mount that has started the
+//! process answers that lookup with [`PROBE_ERROR`]. The paths of the calls may not leave that mount either. Nothing
+//! stays open between calls, so that the mount can be unmounted.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
@@ -88,8 +89,8 @@ pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
 fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
     match execute_in(&root, call) {
-        // The kernel refuses the call on a read-only mount. But if such a mount replays events, the file system behind
-        // it is writable, so a second, writable mount of that file system accepts the call.
+        // The kernel refuses the call on a read-only mount. But with the option `notify`, keelfs marks only the mount
+        // as read-only, and not the file system behind it. So a writable copy of the mount accepts the call.
         Err(Errno::ROFS) => {
             let writable = writable_copy(&root).or(Err(Errno::ROFS))?;
             execute_in(&writable, call)

@@ -8,9 +8,9 @@
 //!
 //! The calls change nothing in the cluster, but they do change the kernel's cache, and must not harm programs:
 //!
-//! * The kernel unlinks or moves the inode that it is shown. So it is shown an inode of the tree only if the result of
-//!   the call is still true: the inode has no name left, or it is at the target of the rename. Otherwise the kernel is
-//!   shown a *placeholder*, an inode that is not in the tree.
+//! * The kernel unlinks or moves the inode that it is shown. So it is shown an inode of the tree only if its cache then
+//!   agrees with the present tree: an unlinked inode has no name left, and a moved inode is still at the target of the
+//!   rename. Otherwise the kernel is shown a *placeholder*, an inode that is not in the tree.
 //! * If a name is shown differently than it is now, the kernel drops the present inode at that name from its cache. A
 //!   file system that is mounted there is then unmounted, and an open file appears as deleted in `/proc`. So a mount
 //!   point gets only an event that tells its watchers to look again. So does an open file if the event is *late*: so
@@ -69,8 +69,9 @@ struct EventName {
 }
 
 impl Planner<'_> {
-    /// The steps that raise an event. `is_last_try` means that earlier plans for the event have failed. The kernel is
-    /// then shown only placeholders to unlink or move.
+    /// The steps that raise an event. `is_late`: programs have had time to open the event's names since the change.
+    /// `is_last_try`: earlier plans for the event have failed, so the kernel is shown only placeholders to unlink or
+    /// move.
     pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
         // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
@@ -99,7 +100,7 @@ impl Planner<'_> {
 
         let mut steps = self.change_names(event, source.as_ref(), &target, is_last_try);
         // These steps make the kernel drop the present inodes at the names. If one is the working directory of a
-        // program, that program no longer has a path. A new lookup of the name gives it back.
+        // program, `getcwd` fails for that program until the name is looked up again. So add that lookup.
         for name in in_use {
             if name.present.is_some_and(|present| present.kind == FileKind::Directory) {
                 steps.push(Syscall::Look(name.at.path()).into());
@@ -116,8 +117,8 @@ impl Planner<'_> {
         (is_late && name.present.is_some_and(is_open_file)) || self.is_mounted_on(name)
     }
 
-    /// Whether the event must wait, because it reports the close of an executable file that is open on this mount. The
-    /// close of an executable file is replayed on a placeholder, which would make the open file appear as deleted.
+    /// Whether the event must wait until its file is no longer open on this mount. That is so for the close of an
+    /// executable file: such a close is replayed on a placeholder, which would make the open file appear as deleted.
     pub async fn must_wait(&self, event: &Event) -> bool {
         if event.kind != EventKind::Close || !self.mounted.files.handles().is_open(event.ino) {
             return false;
@@ -136,11 +137,11 @@ impl Planner<'_> {
     }
 
     /// The step that tells the watchers of an inode to look again. `None`: the inode is gone, or is neither at nor
-    /// below the path `below`, which begins at the root of the mount.
-    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<ReplayStep>, Failure> {
+    /// below the path `subtree`, which begins at the root of the mount.
+    pub async fn rescan(&self, ino: Ino, subtree: &[u8]) -> Result<Option<ReplayStep>, Failure> {
         let Some(path) = self.path_of(ino).await? else { return Ok(None) };
         let without_dot = &path[1..];
-        if path_below(without_dot, below).is_none() {
+        if path_below(without_dot, subtree).is_none() {
             return Ok(None);
         }
         let found = self.find(Query::Attributes { ino }).await?;
@@ -282,7 +283,8 @@ impl Planner<'_> {
     fn is_mounted_on(&self, name: &EventName) -> bool {
         // `self.mount_points` may be old, so read those of the mount's own namespace again.
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
-        // A relative path is only the last name of a mount point that may be in any file system.
+        // If the table does not show which file system has a mount point, it gives only the point's last name, as a
+        // relative path. Such a point may belong to any file system, and does not count here.
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
         let mut components = points.flat_map(|point| point.iter());
         components.any(|component| component.as_bytes() == name.at.name)

@@ -13,10 +13,12 @@ use keelfs_fs::LogIndex;
 impl KernelInode {
     /// Record that the kernel asks for data to fill pages.
     pub fn note_page_read(&mut self, caller: Caller) {
+        // The recorded version is that of the oldest cached page, so a later read must not raise it.
         self.pages.version.get_or_insert(self.newest.version);
         self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
-        // Another thread that has just made a hole may still fill these pages with zeros (see `note_hole`).
+        // Another thread may just have made a hole in the file with `fallocate`, and may still fill these pages with
+        // zeros (see `note_hole`).
         if self.pages.clearing.until(caller).is_some() {
             self.mark_pages_outdated();
         }

@@ -12,8 +12,11 @@
 //! * The kernel never discards an *unconditional* reply, such as that to `chmod`, however late its thread processes it.
 //!   Such a reply would bring an old size back, so replies with another size wait for it.
 //!
-//! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send. Each
-//! field of `self.replies` tells `until` when the replies of one kind to other threads may be in flight.
+//! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send.
+//!
+//! Each field of `self.replies` stands for the replies of one kind. `add` records a reply, with the time that its
+//! thread is given to process it. `until(caller)` is `Some` if such a reply to another thread may have been in flight
+//! since the caller's request arrived. `self.accepted` has the attributes that the mount expects in the copy.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -26,20 +29,24 @@ impl KernelInode {
     /// Record a *short read*: the reply to a read of pages has the data of `version`, and ends early, at `end`. The
     /// kernel lowers its size to `end`. Returns `false` if that would be wrong, because the file has grown since.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
+        // If the reply lowers the size, it updates the copy, and so counts among the replies in flight.
         if end < self.accepted.size {
             self.size.lower_bound = self.size.lower_bound.min(end);
             self.replies.all.add(caller.tid, self.now, LATE_TIME);
         }
-        version >= self.newest.version || end >= self.newest.size
+        let has_grown_since = version < self.newest.version && end < self.newest.size;
+        !has_grown_since
     }
 
     /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         let size = DecisiveAttributes::of(&self.newest).size;
+        // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
         let has_grown = is_open && size > self.size.lower_bound;
 
         // An older reply to another thread may be in flight, with a smaller size. If the kernel accepted that reply, it
-        // would discard this one. The file would then seem too short, even if the copy has too large a size now.
+        // would discard this one, and the file would seem too short. That can happen even if the copy has too large a
+        // size now, in which case `prefers_reply` alone would choose to send no notification.
         let must_discard_older = has_grown && self.replies.outdated.until(caller).is_some();
         let may_seem_shorter = must_discard_older && size < self.accepted.size;
 
@@ -97,6 +104,8 @@ impl KernelInode {
         self.accepted.size = self.accepted.size.max(min_size);
         self.size.lower_bound = self.size.lower_bound.max(min_size);
         self.size.upper_bound = self.size.upper_bound.max(min_size);
+        // Other replies are delayed for `invalidating`, so it gets the short limit. `all` decides whether outdated
+        // pages may remain, so it gets the long one.
         self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
     }
@@ -160,11 +169,13 @@ impl KernelInode {
         let refreshing = self.size.refreshing.take();
         let Some(replied) = refreshing.filter(|_| is_accepted) else {
             // The refresher may still process a reply, after which the kernel discards the replies to all other
-            // threads, including the caller.
+            // threads, including the caller. `until` ignores a caller's own replies, so do not record the
+            // caller's id here.
             return self.note_invalidation(0, Caller { tid: UNKNOWN_THREAD, ..caller });
         };
 
-        // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size.
+        // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size. If
+        // such a reply is in flight, the copy will end up with the size in that reply.
         self.accept(&replied);
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
         self.note_invalidation(replied.size, caller);
