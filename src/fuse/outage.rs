@@ -28,7 +28,7 @@ const CAPACITIES_MAX: usize = 1024;
 /// before its lookup arrives: the kernel may first need an ACL, which needs the majority.
 const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// If a thread sends a request within this time after a last known answer, both belong to one run of a tool like `df`.
-const COMMAND_TIME: Duration = Duration::from_secs(1);
+const TOOL_RUN_TIME: Duration = Duration::from_secs(1);
 
 /// A question about the extended attributes of the root.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -53,7 +53,7 @@ pub struct Outage {
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
     /// The marks of the unchecked threads, by directory and thread id.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
-    /// The threads that have got a last known answer within [`COMMAND_TIME`].
+    /// The threads that have got a last known answer within [`TOOL_RUN_TIME`].
     answered: Mutex<Expiring<u32, ()>>,
 }
 
@@ -118,10 +118,10 @@ impl Outage {
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
     }
 
-    /// Record that this thread has got a last known answer. A tool such as `df` makes several calls, and only the first
-    /// of them waits a while for a current answer.
+    /// Record that this thread has got a last known answer. Before such an answer, a call normally waits a while for a
+    /// current one. A tool such as `df` makes several calls, and this record spares its further calls that wait.
     pub fn note_answered(&self, tid: u32) {
-        self.answered.lock().insert(tid, (), Instant::now() + COMMAND_TIME);
+        self.answered.lock().insert(tid, (), Instant::now() + TOOL_RUN_TIME);
     }
 
     pub fn has_just_answered(&self, tid: u32) -> bool {
@@ -147,6 +147,7 @@ impl Outage {
         self.root_xattrs.lock().get(&asked).cloned()
     }
 
+    /// Remember an answer to `statfs`. At [`CAPACITIES_MAX`] inodes, only the answers for those inodes are updated.
     pub fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
         let mut capacities = self.capacities.lock();
         if capacities.len() < CAPACITIES_MAX || capacities.contains_key(&ino) {

@@ -55,12 +55,14 @@ impl Mounted {
         let ino = attributes.ino;
 
         // The kernel may silently discard the attributes in a reply, and keep older ones. So it may cache only
-        // attributes that it certainly has already. They are *settled* if it has had all of them for a while, and
-        // *steady* if it has had all but the times. The kernel may cache nothing about a directory that is moving, or
-        // that it knows by several numbers.
+        // attributes that it certainly has already, which is so in two cases. The attributes are *settled* if the
+        // kernel has had all of them for a while. They are *steady* if it has the newest mode, owner, link count and
+        // size, although its times may be old. The kernel may cache nothing about a directory that is moving, or that
+        // it knows by several numbers.
         let mut kernel_has_them = false;
         if self.kernel.directory_nodes().has_one_stable_node(ino) {
-            // Before any request for attributes but a lookup, the kernel drops its cached ACLs of the inode.
+            // Attributes settle only if the kernel has no older ACL. It drops its cached ACLs of the inode before it
+            // asks for the attributes, but not before a lookup.
             let drops_acls = !matches!(query, Query::Lookup { .. });
             let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
             kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
@@ -72,9 +74,10 @@ impl Mounted {
             return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
 
-        // Two kinds of inodes need a request each time. If a locked file is read from cached pages, only that request
-        // lets the read fail once the lock is lost. And if the mount's root is a subdirectory of the tree, the request
-        // makes the mount check whether another directory has taken its path.
+        // For two kinds of inodes, the kernel may not cache the attributes, so that it asks the mount before each use:
+        // * A locked file that is read from cached pages. Only that request lets a read fail once the lock is lost.
+        // * The mount's root, if it *follows* a path of the tree. The request makes the mount check whether another
+        //   directory has taken that path.
         let is_locked_with_pages = || self.uses_page_cache(ino) && self.locks.is_locked(ino);
         let may_cache = kernel_has_them && !is_locked_with_pages() && !self.root.is_followed(ino);
 
@@ -137,7 +140,8 @@ impl Mounted {
         let mut keep_cache = FopenFlags::empty();
         if has_current_pages == Some(true) {
             // The overlay keeps writes and mapped pages from undoing each other, so it must know that the file has
-            // pages. It forgets that when the file is closed. Report a page read that ends at once, to tell it again.
+            // pages. It forgets that when the file is closed. To tell it again, report a page read that ends at once,
+            // and whose offset therefore does not matter.
             drop(self.files.overlay().page_read_arrived(ino, 0));
             keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
         }
@@ -188,11 +192,13 @@ respond!(ReplyCreate, Created, |reply, mounted, created| {
     // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    // The handle that creates a file never counts as read-only, so the option `pages` does not apply to it.
+    // The option `pages` does not apply to the handle that creates a file. `opened` applies it to read-only handles, so
+    // pass `O_RDWR` in place of `O_RDONLY`, with the flags that decide about syncs and direct IO.
     let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
     let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
     let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
     mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
+    // The mount has recorded no grant for the new name or its attributes, so the kernel may cache neither.
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));

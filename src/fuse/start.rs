@@ -55,11 +55,11 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// The major and minor device number of the mount. `at` has the device too, but only to unmount, and so only if the
-    /// mount is in this process's mount namespace.
+    /// The major and minor device number of the mount. `at.device` has the same number, but serves only to unmount. So
+    /// that field is `None` if the mount is in another mount namespace, whereas this one is set.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
-    /// The device that delivers the kernel's requests; `None` after the mount is served or has ended.
+    /// The open `/dev/fuse`, which delivers the kernel's requests; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
     /// The process serves nothing but this mount.
     owns_process: bool,
@@ -117,6 +117,7 @@ impl Unserved {
             // The kernel reports the end of the mount as an error condition on the device.
             // SAFETY: the descriptor is borrowed, so it stays open while it is watched.
             let watched = unsafe { AsyncFd::register_with_interest(requests.as_fd(), Interest::ERROR)? };
+            // Only the wait matters. tokio requires that its result is used, which `retain_ready` does without effect.
             watched.ready(Interest::ERROR).await?.retain_ready();
             drop(watched);
             self.requests = None;
@@ -127,6 +128,7 @@ impl Unserved {
     /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until
     /// the FUSE handshake is done.
     pub fn serve(self, proxy: Proxy, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
+        // An empty path means that the root always stays the same directory.
         self.serve_path(proxy, (root, b""), runtime)
     }
 
@@ -224,7 +226,8 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
 
-    // Whatever a change invalidates in the proxy's cache must also be invalidated in the kernel's.
+    // Only this freshness uses a cache. Whatever a change invalidates in the proxy's cache must also be invalidated in
+    // the kernel's.
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
     }
@@ -241,6 +244,8 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
 
+    // The option `write_behind` has a `lifetime`: how long the cluster waits for this mount if it falls silent while it
+    // has delegations. `losses` keeps track of the programs that have queued changes, or have lost some.
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();
         let overlay = mounted.files.overlay().clone();

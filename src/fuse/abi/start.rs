@@ -2,7 +2,8 @@
 //!
 //! Spawning the task on the tokio runtime would wake another thread. But most answers come from memory, so most tasks
 //! end in their first poll, and the reading thread makes that poll itself. A task that must wait is spawned only when
-//! it is woken. The waker is then usually the runtime's own thread, which has just read the response of a node.
+//! it is woken. It is usually woken by the runtime's own thread, which has just read the response of a node, so that
+//! spawn wakes no other thread.
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;

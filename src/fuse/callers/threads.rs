@@ -15,8 +15,9 @@ use keelfs_proxy::since_boot;
 use procfs_core::process::Schedstat;
 use std::time::Duration;
 
-/// The run time that is taken to be enough for a section, which needs only microseconds. It is no higher, because a
-/// cgroup's limit on processor time may grant a thread as little as this in each period.
+/// The run time that is taken to be enough for a section, which needs only microseconds. A cgroup's limit on processor
+/// time may grant a thread as little as this in each period. With a higher value, such a thread would need several
+/// periods to reach it.
 const SECTION_TIME: Duration = Duration::from_millis(1);
 /// As [`SECTION_TIME`], if the thread may have been on a processor when its run time was first read. The kernel then
 /// shows a run time that is too low by up to 4 ms, the interval of its timer interrupt.
@@ -83,6 +84,7 @@ impl Progress {
     pub fn of(tid: u32) -> Option<Progress> {
         let counts: Schedstat = proc::parse(tid, "schedstat")?;
         let run_time = Duration::from_nanos(counts.sum_exec_runtime);
+        // A thread that has sent a request has run. A run time of zero shows no progress with which to compare.
         if run_time.is_zero() {
             return None;
         }

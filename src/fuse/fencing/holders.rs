@@ -44,7 +44,7 @@ impl LocalHolder {
     }
 }
 
-/// The holders by session and inode.
+/// The holders by session and inode. An inode or a session without holders has no entry.
 #[derive(Default)]
 pub struct Holders(Mutex<BTreeMap<SessionId, HashMap<Ino, Vec<LocalHolder>>>>);
 
@@ -53,7 +53,8 @@ impl Holders {
         self.0.lock().is_empty()
     }
 
-    /// Record a holder. If its requester already has a lock on the file, the earlier record stays.
+    /// Record a holder. If its requester already has a lock on the file, the earlier record stays, so that
+    /// [`LocalHolder::since`] remains the time of the first grant.
     pub fn add(&self, holder: LocalHolder) {
         let mut sessions = self.0.lock();
         let of_file = sessions.entry(holder.requester.session).or_default().entry(holder.ino).or_default();

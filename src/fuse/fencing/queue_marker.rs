@@ -91,7 +91,9 @@ impl ForeignMarker {
         // since the boot. A change of the clock can falsify that, so a locked marker counts whatever its age.
         let modified = self.0.metadata().and_then(|file| file.modified()).ok();
         let age = modified.and_then(|time| time.elapsed().ok());
-        self.is_locked() || age.is_none_or(|age| age <= keelfs_proxy::since_boot())
+        // A marker whose age is unknown is kept too.
+        let may_be_written_since_boot = || age.is_none_or(|age| age <= keelfs_proxy::since_boot());
+        self.is_locked() || may_be_written_since_boot()
     }
 
     /// The id of the cluster that the marker's mount uses: the part `CLUSTER` of the name.
@@ -140,7 +142,8 @@ fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let path = directory.join(name);
     let file = File::create_new(&path)?;
     file.lock()?;
-    // Allocate the first page of the file now, so that the usual content still fits if the file system becomes full.
+    // An empty line means "no content". Writing it allocates the first page of the file now, so that the usual content
+    // still fits if the file system becomes full.
     file.write_all_at(b"\n", 0)?;
     Ok((file, path))
 }

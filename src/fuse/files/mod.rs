@@ -37,7 +37,7 @@ use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 /// the bytes of such writes in flight. It is half of what a proxy may have in flight, so other requests can proceed.
 const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 
-/// The records of one mount, one for each module above.
+/// The records of one mount about the files that it uses. The table above says what each part contains.
 pub struct Files {
     handles: Arc<Handles>,
     overlay: Arc<Overlay>,
@@ -87,8 +87,8 @@ impl Files {
         &self.staged
     }
 
-    /// Wait until a write-back of this many bytes fits into [`WRITE_BACK_BYTES_MAX`]. Keep the permit until it has
-    /// ended.
+    /// Wait until a write-back of this many bytes fits into [`WRITE_BACK_BYTES_MAX`]. Keep the permit until the
+    /// write-back has ended.
     pub async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
         self.write_back_bytes.acquire_many(bytes).await
     }

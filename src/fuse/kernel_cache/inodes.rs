@@ -43,6 +43,7 @@ impl KernelInodes {
         let mut inodes = self.inodes.lock();
         let now = Instant::now();
         let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now)));
+        // A record never reads the clock itself. `at` sets the time that its methods take for the present.
         inode.at(now);
         inode.note_attributes(found);
         then(inode)

@@ -73,8 +73,9 @@ impl KernelCache {
         let directory_nodes = Arc::new(DirectoryNodes::default());
         let notifier =
             Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
-        // With the option `notify`, a helper process repeats the changes of other mounts, to raise inotify events. Its
-        // lookups get the names from before each change. If the kernel cached names, programs would see those too.
+        // With the option `notify`, a helper process repeats the changes of other mounts, to raise inotify events. The
+        // helper's lookups get the names as they were before each change. If the kernel cached those outdated names,
+        // other programs would see them too. A cached name also needs a lease, which only `Linearizable` has.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
@@ -124,8 +125,8 @@ impl KernelCache {
         if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
     }
 
-    /// These inodes and names are about to change. Put the cached names among them in doubt, and revoke the grants for
-    /// the attributes that depend on them. `None`: anything may change.
+    /// The `objects`, which are inodes and names, are about to change. Put the cached names among them in doubt, and
+    /// revoke the grants for all attributes that depend on one of the objects. `None`: anything may change.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             names.doubt(objects);
@@ -134,7 +135,8 @@ impl KernelCache {
     }
 
     /// Called after [`KernelCache::invalidate`] if the change may be another client's. Such a change also puts the
-    /// names of the changing inodes in doubt, so the kernel must drop the attributes of their parent directories.
+    /// names of the changing inodes in doubt. The kernel must then drop the attributes of the directories with those
+    /// names, so that it asks the mount before it uses one of the names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             let parents = names.note_change_by_other(objects);

@@ -88,7 +88,7 @@ impl Call {
         let is_open = self.is_open(&found);
 
         // A notification would make the kernel discard the protected replies to other threads, so they go first.
-        let (lock, needs_update) = inodes.note_attributes_then(&found, |inode| {
+        let (update_lock, needs_update) = inodes.note_attributes_then(&found, |inode| {
             let needs_update = inode.update_before_reply(caller, is_open, purpose).is_some();
             (inode.lock.clone(), needs_update)
         });
@@ -99,7 +99,7 @@ impl Call {
         // Decide again under the update lock, because other requests may have updated the kernel meanwhile. If the
         // reply must wait for an unconditional reply to another thread, release the lock and try again.
         let (guard, planned) = loop {
-            let guard = lock.clone().lock_owned().await;
+            let guard = update_lock.clone().lock_owned().await;
             if let Some(planned) =
                 inodes.note_attributes_then(&found, |inode| plan_reply(inode, caller, is_open, purpose))
             {
@@ -173,9 +173,10 @@ impl Call {
             }
             // Whether the kernel may go on caching the attributes depends on whether it now gets the right size.
             inode.adjust_steadiness_to_write(min_size);
-            // The cached page at the former end must be dropped. Decide that while the record still has the former
-            // size.
+            // If the file grows, the cached page at its former end must be dropped: it has zeros after that end, where
+            // other mounts may have appended data. Decide that while the record still has the former size.
             let update = inode.update_before_growth(min_size);
+            // Like a notification, the reply to this change makes the kernel discard the replies in flight.
             inode.note_invalidation(min_size, self.caller());
             update
         });
@@ -201,9 +202,9 @@ impl Call {
         let caller = self.caller();
         let is_open = self.is_open(&found);
 
-        let lock = inodes.note_attributes_then(&found, |inode| inode.lock.clone());
+        let update_lock = inodes.note_attributes_then(&found, |inode| inode.lock.clone());
         self.wait_for_protected(found.ino).await;
-        let guard = lock.lock_owned().await;
+        let guard = update_lock.lock_owned().await;
         let (newest, update) = inodes.note_attributes_then(&found, |inode| {
             let update = inode.prepare_unconditional(&found, caller, is_open);
             (inode.newest, update)
@@ -234,9 +235,10 @@ impl Call {
     ///
     /// Returns `false` if the file has grown meanwhile, so that the pages should be read again.
     pub async fn before_short_read(&self, ino: Ino, offset: u64, head: &Head) -> bool {
-        // If the read begins beyond the end, the kernel takes its offset for the end of the file. It would then discard
-        // the unprocessed replies that have the real end. So let those go first: the replies with attributes that are
-        // already sent, then the protected ones, and then the replies to reads of earlier pages.
+        // If the read begins beyond the end, this reply makes the kernel take the read's offset for the end of the
+        // file, and discard the unprocessed replies that have the real end. So let those go first, with one wait for
+        // each kind: replies with attributes that are already sent, protected replies, and replies to reads of earlier
+        // pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
@@ -252,7 +254,7 @@ impl Call {
         // Take the update lock before looking for pages. Its holder may have recorded the pages as dropped, while the
         // kernel is still writing them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
-        // The kernel writes dirty pages back before it drops them.
+        // Drop all pages, from the offset 0 on. The kernel writes dirty pages back before it drops them.
         let update = self.inodes().and_then(ino, |inode| {
             let update = inode.update_to_drop_pages(0)?;
             inode.note_update(update, self.caller());
@@ -340,6 +342,7 @@ impl Call {
     async fn run_blocking_update(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
+            // The update would block on a page that is being read. So wait for the reads at all offsets of the file.
             let _ = timeout(PAGE_READS_TIME, mounted.files.overlay().page_reads_ended(ino, u64::MAX)).await;
             let run = move || {
                 update(&mounted);

@@ -59,9 +59,10 @@ impl Call {
         let listed = cookie(offset);
         // The offset 0 begins a new listing, so the former cursor does not apply.
         let cursor = self.handles().cursor(handle).filter(|_| offset != 0);
-        // A read-ahead holds this mutex. Wait for its end, so that its page is not fetched twice.
+        // A read-ahead holds this mutex. Wait for its end, so that its page is not fetched twice. A new listing gets a
+        // new mutex. The guard is passed on to the next read-ahead, at the end of this function.
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
-        let lock = ahead.clone().lock_owned().await;
+        let ahead_guard = ahead.clone().lock_owned().await;
         let first_page = match &cursor {
             Some(cursor) => resume(cursor.page, listed, |page| self.cached_page(ino, page)),
             None => listed,
@@ -73,7 +74,9 @@ impl Call {
         let mut next = Some(first_page);
         while let Some(page) = next {
             // The kernel asks once more after the last entry. That needs no query if no cookie is left before the end.
-            let is_complete = listing_end.is_some_and(|end| listed.max(page) + 1 >= end);
+            // The next entry must follow both the listed entries and the cookie after which this page begins.
+            let lowest_next_cookie = || listed.max(page) + 1;
+            let is_complete = listing_end.is_some_and(|end| lowest_next_cookie() >= end);
             if is_complete {
                 break;
             }
@@ -82,17 +85,19 @@ impl Call {
             self.proxy().note_listed(ino, &entries);
             // The first page of a listing fixes its end.
             let end = *listing_end.get_or_insert(current_end);
+            // The cursor keeps the first page of this reply, because the kernel may pass only a part of the reply to
+            // the program, and then continues from there.
             self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: ahead.clone() });
             next = fill(before(&entries, end), listed, listing);
             last_page = page;
         }
-        self.read_ahead(ino, last_page, lock);
+        self.read_ahead(ino, last_page, ahead_guard);
         Ok(())
     }
 
-    /// Read the page after this one into the cache, while the program works on the reply. `lock` is held until that
-    /// read has ended. Without a lease, this page is not cached either, and so nothing is read ahead.
-    fn read_ahead(&self, ino: Ino, page: u64, lock: OwnedMutexGuard<()>) {
+    /// Read the page that follows `page` into the cache, while the program works on the reply. `guard` is held until
+    /// that read has ended. Nothing is read ahead unless `page` itself is cached, which it never is without a lease.
+    fn read_ahead(&self, ino: Ino, page: u64, guard: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
         {
@@ -100,7 +105,7 @@ impl Call {
             self.mounted.runtime.spawn(async move {
                 // Ignore a failure: the request that needs the page will ask again, and report it.
                 let _ = call.page(ino, next).await;
-                drop(lock);
+                drop(guard);
             });
         }
     }
@@ -138,7 +143,8 @@ impl Call {
         Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
     }
 
-    /// A page of entries, and a cookie that is greater than all current ones.
+    /// The page that begins after the cookie `after`. Its `end` is greater than the cookies of all entries that the
+    /// directory has now.
     async fn page(&self, ino: Ino, after: u64) -> Result<Page, Errno> {
         self.ask(page_query(ino, after)).await
     }
@@ -148,7 +154,7 @@ fn page_query(ino: Ino, after: u64) -> Ask<Page> {
     ask::read_directory(ino, after, PAGE_ENTRIES)
 }
 
-/// The cookie after which the next page begins, unless this page is the last one.
+/// The cookie after which the next page begins. `None`: this page is not full, and so is the last one.
 fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
     page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
 }

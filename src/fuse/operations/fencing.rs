@@ -97,12 +97,14 @@ impl Call {
         if let Some(OpenHandle { ino, handle }) = through {
             self.check_kernel_worker(ino, handle).await.or(Err(FENCED))?;
             if let Some(session) = self.session_of_locks(ino, handle).await? {
+                // The locks of this handle are valid, but the caller may have lost a lock on another file.
                 self.check_caller(session, Some(ino)).await?;
                 return Ok(Permit::SessionOfLocks(session));
             }
         }
 
-        let (permit, lost) = if fencing.has_holders() {
+        // Any other change is bound to the live session if some program of this mount holds a lock, or has lost one.
+        let (permit, lost_holders) = if fencing.has_holders() {
             let session = self.proxy().session(self.deadline).await?;
             self.check_caller(session, None).await?;
             (Permit::Session(session), fencing.lost_holders(session))
@@ -111,7 +113,7 @@ impl Call {
         };
 
         // A handle that was open when its holder lost a lock stays fenced, even after the unlock.
-        if through.is_some_and(|open| fencing.open_files().is_fenced(open.ino, open.handle, &lost)) {
+        if through.is_some_and(|open| fencing.open_files().is_fenced(open.ino, open.handle, &lost_holders)) {
             return Err(self.fail_for_lost_lock());
         }
         Ok(permit)
@@ -133,6 +135,7 @@ impl Call {
         loop {
             let permit = self.may_write(through).await?;
             if let Some(open) = through {
+                // The close of a changed file is reported to the programs that watch the tree.
                 self.handles().note_written(open.ino);
             }
             let Some(session) = permit.session() else {
@@ -144,8 +147,8 @@ impl Call {
                 (Err(Failure::Refused(Refusal::SessionEnded)), Permit::SessionOfLocks(_)) => {
                     return Err(self.fail_for_lost_lock());
                 }
-                // The session has ended, but the change was not made under its locks. Check the caller for the next
-                // one.
+                // The change was not made under locks of the session. If the proxy has left that session, check the
+                // caller for the next one. Otherwise a retry would use the same session, so the refusal is returned.
                 (Err(Failure::Refused(Refusal::SessionEnded)), _) if self.proxy().live_session() != session => {}
                 (outcome, _) => return outcome,
             }
@@ -201,8 +204,8 @@ impl Call {
         }
     }
 
-    /// Fails if the caller relies on a lock of a session before `session`. `relocked`: the caller changes this file
-    /// under a new lock, so a lost lock on the same file does not count.
+    /// Fails if the caller relies on a lock of a session before `session`. `relocked` is the file that the caller is
+    /// changing, if it does so under a lock of `session`. A lost lock on that same file does not count.
     async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
         // A holder that has unlocked or closed its file no longer relies on the lost lock.
         let mut lost = self.mounted.fencing.lost_holders(session);
@@ -254,12 +257,13 @@ impl Call {
         // pages.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
-        let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
+        // The *guard* of a mapper is the process of `keelfs lock` under which it runs.
+        let has_lost_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
 
-        // The proxy calls `is_lost` before it sends the command, and stops sending it once that is true.
+        // The proxy calls `has_lost_guard` before it sends the pages, and stops sending them once that is true.
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
-        match Caller::until(is_lost.clone(), submitted).await {
-            Err(_) if is_lost() => Err(FENCED.into()),
+        match Caller::until(has_lost_guard.clone(), submitted).await {
+            Err(_) if has_lost_guard() => Err(FENCED.into()),
             Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::CheckOutdated),
             outcome => Ok(outcome?),
         }
@@ -317,7 +321,8 @@ impl Mounted {
         let has_failed_write_back = self.fencing.open_files().released(ino, handle);
         if has_failed_write_back {
             // The kernel keeps the error of a failed write-back with the inode, and would report it to the next program
-            // that uses the file. So ask the kernel to forget the inode.
+            // that uses the file. So ask the kernel to forget the inode. Wait first, because the kernel does not forget
+            // an inode that it still uses.
             let notifier = self.kernel.notifier().clone();
             self.runtime.spawn_blocking(move || {
                 std::thread::sleep(RELEASE_TIME);

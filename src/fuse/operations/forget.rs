@@ -20,12 +20,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after all inodes were pruned. If too many inodes are really in use, the next prune is due at once.
+/// The pause after all inodes were pruned. If too many inodes are really in use, the prune does not help, and each new
+/// inode asks for another one. Without the pause, the mount would then prune all the time.
 const PRUNE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Which inodes the kernel is asked to forget.
 enum Prune {
-    /// The orphans about which the cluster has asked.
+    /// The orphans, or *nameless* inodes, about which the cluster has asked.
     Nameless(Vec<Ino>),
     /// All, because the kernel knows too many.
     All,
@@ -33,6 +34,8 @@ enum Prune {
 
 /// Start the thread that prunes inodes until the mount has `ended`. This needs a thread of its own, because
 /// `FUSE_NOTIFY_INVAL_ENTRY` may block until the mount has served another request.
+///
+/// `notifier` is fuser's, and sends only that notification. Prunes are sent by the mount's own notifier.
 pub fn start(
     mounted: Arc<Mounted>,
     notifier: fuser::Notifier,

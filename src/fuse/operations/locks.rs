@@ -9,8 +9,8 @@
 //! end, and `release` names the owner of an flock. No request names the owner of open file description locks. So the
 //! mount's [*lock table*](crate::locks) records which owner took locks through which handle, and the mount releases the
 //! remaining locks with the handle. A request is *counted* in that table from before it is sent until its outcome is
-//! known. So closing an inode without locks needs no log entry. Nor does an unlock by an owner without locks, which
-//! some libraries send after each refused try.
+//! known. So if the table has neither a lock nor a request on an inode, the mount holds no lock there, and a close
+//! needs no log entry. Nor does an unlock by an owner without locks, which some libraries send after each refused try.
 //!
 //! The reply to a close does not wait until the locks are released, because that needs a majority. The release
 //! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
@@ -51,6 +51,8 @@ use tokio::task::JoinHandle;
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between two attempts to get a lock, and between two checks of a wait under a claim.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
+/// The time limit of a command that cancels or confirms a wait, if the mount can undo the wait in the background.
+const CANCEL_TIME: Duration = SIGNAL_INTERVAL.saturating_mul(5);
 /// Time limit of one attempt to release locks or to queue for one.
 const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 /// The pause before a failed release is sent again.
@@ -138,6 +140,7 @@ impl Call {
                 let acquired = self.acquire(request, signal).await;
                 // If this mount has not even got the claim, the conflict is with another mount.
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
+                    // LMDB's wait for the shared lock follows at once. The record expires in case no such wait comes.
                     let until = Instant::now() + self.mounted.options.timeout;
                     locks.indexes().note_lmdb_conflict(ino, request.handle, until);
                 }
@@ -185,8 +188,9 @@ impl Call {
                 Ok(AttemptOutcome::Retry) => {}
                 // The conflict may be with the lock of a file that was just closed.
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
-                // The cluster queues a waiting request, so it refuses one only if that is a claim of a file which
-                // another mount has locked. Claims are not queued, so poll.
+                // A request that waits is normally queued, and not refused. Here the cluster has refused the claim that
+                // the request needs, because another mount has locked the file. Claims are not queued, so poll, with
+                // the longest pause that still notices a signal in time.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
@@ -194,6 +198,7 @@ impl Call {
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
+            // A signal interrupts only a request that waits for its lock. Other requests end by their deadline.
             if request.wait && signal.initialized() {
                 return Err(Errno::EINTR);
             }
@@ -333,7 +338,8 @@ impl Call {
     /// Cancel a wait after a signal. The lock may have been granted just before, and the caller then keeps it.
     async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<AttemptOutcome, Failure> {
         self.mounted.locks.count_cancel();
-        // If no other wait was cancelled meanwhile, a lock that the owner holds stems from this wait.
+        // `cancels` is the mount's count of cancelled waits from before this request was sent, and this cancel adds
+        // one. If no other wait was cancelled meanwhile, a lock that the owner holds stems from this wait.
         match self.submit_about_wait(request, request.cancel(), session).await? {
             Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(AttemptOutcome::Held),
             Reply::Locked { .. } => self.confirm(request, session, AttemptOutcome::Interrupted).await,
@@ -374,7 +380,7 @@ impl Call {
         // other locks on the file, the new lock may have merged with them, and cannot be released alone. The caller
         // must then learn the real outcome, so the command gets more time.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
-        let time = if may_merge { ATTEMPT_TIME } else { SIGNAL_INTERVAL * 5 };
+        let time = if may_merge { ATTEMPT_TIME } else { CANCEL_TIME };
         let deadline = Instant::now() + time;
         match self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await {
             Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => Err(Failure::Unknown),
@@ -429,7 +435,7 @@ impl Attempt {
             Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => false,
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
             Err(_) if self.request.wait => return,
-            // A lock whose outcome is unknown counts as held.
+            // The cluster may have granted the lock. Count it as held, so that the close of the file releases it.
             Err(_) => true,
         };
         self.ended = true;
@@ -476,6 +482,9 @@ impl Drop for Attempt {
 
 impl Mounted {
     /// Release all locks of these owners on the inode, in the background and with retries until it succeeds.
+    ///
+    /// The lock table has already counted one release in progress for each owner, when it named these owners to the
+    /// caller. This ends those releases.
     pub fn release(self: &Arc<Self>, ino: Ino, owners: Vec<LockOwner>) -> JoinHandle<()> {
         let mounted = self.clone();
         self.runtime.spawn(async move {
@@ -495,8 +504,8 @@ impl Mounted {
     /// linearizable, and it too makes the cluster stop extending the session of a holder that has gone silent
     /// (*courtesy* in docs/architecture-features.md).
     ///
-    /// A lock no longer counts as polled once it was found free. If its holder unlocks and locks again at once, a query
-    /// followed by a command would always come too late.
+    /// A lock no longer counts as polled once it was found free. Its holder may unlock and lock again at once. The
+    /// command that follows a query would then always come too late, whereas a command alone can hit the gap.
     async fn submit_lock(
         &self,
         session: SessionId,
@@ -538,6 +547,7 @@ impl Mounted {
         if self.locks.claim_session(ino) == Some(session) {
             return Ok(());
         }
+        // The claim belongs to the mount, and so has neither the process id nor the credentials of a caller.
         let claim = Command::Lock { ino, owner: CLAIMANT, range: CLAIMED, mode: CLAIM_MODE, pid: 0, wait: false };
         let claimed = self.submit_lock(session, Credentials::default(), claim, deadline).await;
         match claimed {

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
 use std::collections::HashMap;
 
-/// Limit of remembered restores. A restore whose last event was lost would otherwise be remembered for ever.
+/// At this many remembered restores, all are forgotten. A restore whose last event was lost would otherwise be
+/// remembered for ever.
 const RESTORES_MAX: usize = 4096;
 
 /// The restores in progress.
@@ -46,10 +47,10 @@ pub enum Translation {
 
 /// A path that leads to or through a hidden directory.
 struct HiddenPath {
-    /// The part before the hidden directory.
+    /// The part before the hidden directory: the path of the restore's target.
     target: Bytes,
-    /// The part after it: empty, or beginning with a slash.
-    below: Bytes,
+    /// The part after the hidden directory: empty, or beginning with a slash.
+    inner_path: Bytes,
 }
 
 impl Restores {
@@ -88,9 +89,9 @@ impl Restores {
             return Translation::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
         }
 
-        let HiddenPath { target, below } = path;
+        let HiddenPath { target, inner_path } = path;
         // The depth is 0 for the hidden directory itself, and 1 for its entries.
-        let depth = below.iter().filter(|byte| **byte == b'/').count();
+        let depth = inner_path.iter().filter(|byte| **byte == b'/').count();
         let phase = self.targets.get(&target).copied();
         match (&event.kind, depth, phase) {
             // The hidden directory is created: a restore begins.
@@ -101,7 +102,8 @@ impl Restores {
                 self.targets.insert(target, Phase::Building);
                 Translation::Nothing
             }
-            // The hidden directory is removed: the restore ends. After an exchange, the new entries are announced now.
+            // The hidden directory is removed: the restore ends. This event passes unchanged, like the other removals
+            // below. After an exchange, it is followed by the creations of the target's new entries.
             (EventKind::Remove, 0, _) => match self.targets.remove(&target) {
                 Some(Phase::Exchanged { directory }) => Translation::Entries(event, Site { directory, path: target }),
                 Some(Phase::Building) | None => Translation::Event(event),
@@ -109,7 +111,7 @@ impl Restores {
             // After an exchange, the hidden directory has the old entries. Watchers still take them for entries of the
             // target, so their removal is reported there.
             (EventKind::Remove, 1, Some(Phase::Exchanged { directory })) => {
-                let site = Site { directory, path: [target, below].concat().into() };
+                let site = Site { directory, path: [target, inner_path].concat().into() };
                 Translation::Event(Event { site, ..event })
             }
             // Other removals and renames pass unchanged. After an exchange they concern the old inodes, which programs
@@ -127,5 +129,5 @@ fn split(path: &Bytes) -> Option<HiddenPath> {
     // `start` is the slash before the hidden directory's name. The search for the next slash continues from there.
     let start = slashes.find(|at| path[at + 1..].starts_with(RestoreStep::HIDDEN.as_bytes()))?;
     let end = slashes.next().unwrap_or(path.len());
-    Some(HiddenPath { target: path.slice(..start), below: path.slice(end..) })
+    Some(HiddenPath { target: path.slice(..start), inner_path: path.slice(end..) })
 }

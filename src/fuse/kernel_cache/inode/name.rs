@@ -10,9 +10,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// For this time after an inode has moved, the kernel may not cache its name.
 ///
-/// Suppose that `a/d` was renamed to `b/d`, and a thread has not yet processed an earlier reply with `a/d`. That reply
-/// makes the kernel move the directory back, and the cache time of `b/d` would then make `a/d` valid. The mount assumes
-/// that no thread processes a reply later than this.
+/// Suppose that `a/d` was renamed to `b/d`, and a thread has not yet processed an earlier reply with `a/d`. The kernel
+/// allows a directory only one name, so that reply makes it move the directory back to `a/d`. A cached name keeps its
+/// remaining cache time when it moves. So if `b/d` were cached, the kernel would now take `a/d` for valid. The mount
+/// assumes that no thread takes longer than this to process a reply.
 const STABLE_TIME: Duration = Duration::from_secs(60);
 
 impl KernelInode {
@@ -25,7 +26,9 @@ impl KernelInode {
         if former_hash.is_some_and(|former| former != hash) {
             self.note_move();
         }
-        DecisiveAttributes::of(&self.newest).nlink <= 1 && !self.has_moved_lately()
+        // The decisive link count of a directory is 0, so a directory never counts as having several names.
+        let has_other_names = DecisiveAttributes::of(&self.newest).nlink > 1;
+        !has_other_names && !self.has_moved_lately()
     }
 
     /// Whether a thread may sleep while it processes the reply to its lookup, before the name's cache time begins.
@@ -33,7 +36,8 @@ impl KernelInode {
     /// The mount takes any sleep of the thread as proof that the cache time has begun. If the thread can sleep earlier,
     /// that proof is wrong, so the kernel may not cache the name.
     pub fn may_delay_lookup(&self, is_open: bool) -> bool {
-        // At the first lookup, the kernel creates its own inode, and may wait for memory.
+        // At the first lookup, the kernel creates its own inode, and may wait for memory. The kernel has that inode
+        // already if an earlier lookup has left the hash of a name, or if it has asked for the inode's attributes.
         let is_new = self.name.hash.is_none() && !self.caching.is_created;
         // Until the attributes have settled, the size or the modification time may be new to the kernel. The thread
         // then waits to drop the file's cached pages. An open file can get such pages at any moment.
@@ -52,6 +56,8 @@ impl KernelInode {
     /// Whether the kernel certainly has the newest mode, owner and number of links.
     pub fn has_known_permissions(&self) -> bool {
         let newest = DecisiveAttributes::of(&self.newest);
+        // `accepted` is only what the mount expects in the kernel. After another client has changed the mode or the
+        // owner, the kernel may have discarded the reply with the new values. `needs_recheck` is true in that case.
         self.accepted.permissions == newest.permissions && self.accepted.nlink == newest.nlink && !self.needs_recheck()
     }
 }

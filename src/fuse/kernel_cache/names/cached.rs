@@ -68,9 +68,10 @@ impl CachedNames {
     /// are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // A change waits for `STALLED_THREAD_TIME` at most, and the name should expire within that time. The kernel
-        // counts in ticks: a name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`). The
-        // mount may notice the end another tick and one poll later.
+        // A change waits for `STALLED_THREAD_TIME` at most, and the name should expire within that time. So subtract
+        // three delays. The kernel counts in ticks, and a name is still valid during the tick in which its time ends
+        // (`fuse_dentry_revalidate`). The mount's coarse clock may show the end one more tick later. And the mount
+        // looks at that clock only after each `POLL_PAUSE`.
         let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
         let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
         // The time in replies is half a tick less, because the kernel rounds up to whole ticks.
@@ -136,9 +137,11 @@ impl CachedNames {
     /// that it asks the mount before it uses the names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
+        // The proxy waits for the names of one report before it makes the next report, so the list can be replaced.
         *awaited = grants_of_names(grants, objects);
+        // If anything may change, `doubt` has put all names in doubt already, and the policy has nothing to learn.
         let Some(objects) = objects else { return Vec::new() };
-        // The change must wait for these names, so stop caching names in their directories.
+        // The change must wait for the awaited names, so stop caching names in their directories.
         for id in awaited {
             policy.note_contention(id.parent, Instant::now());
         }
@@ -185,14 +188,16 @@ impl CachedNames {
         // For each request, the counters of its thread when this wait first looked. `None`: the thread was asleep then.
         let mut first_seen = HashMap::new();
         while !ids.is_empty() {
-            // A thread has processed its reply if it has made progress since this wait first saw it, or since its
-            // request. The cache time of its name then begins.
+            // The cache time of a name begins when its thread has processed the reply. Two checks can show that.
             let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
             for requester in unprocessed {
                 let Requester { thread, arrived } = requester;
+                // The first check: the thread was asleep when this wait first saw it, or has slept or run in user mode
+                // since. The second check compares with the thread's counters at its request. It accepts mere run time
+                // too, but only after `LATE_TIME`.
                 let awake = first_seen.entry((thread.tid, arrived)).or_insert_with(|| Awake::of(thread.tid));
-                let may_be_stalled = awake.as_ref().is_some_and(Awake::may_be_stalled);
-                if !may_be_stalled || thread.has_processed_reply(LATE_TIME) {
+                let has_given_proof = awake.as_ref().is_none_or(|awake| !awake.may_be_stalled());
+                if has_given_proof || thread.has_processed_reply(LATE_TIME) {
                     self.grants().note_processed(requester, now());
                 }
             }
@@ -250,6 +255,7 @@ fn requester(caller: Caller) -> Option<Requester> {
     Some(Requester { thread: Progress::of(caller.tid)?, arrived: caller.arrived })
 }
 
+/// The exact time, at which a cache time is taken to begin. The coarse clock lags behind it, and decides the expiry.
 fn now() -> Duration {
     read_clock(ClockId::Monotonic)
 }
