@@ -92,9 +92,9 @@ impl Polling {
     /// Wait until the streak has ended, or has not grown for [`IDLE_TIME`].
     fn stay_idle(&self, state: &mut MutexGuard<'_, PollingState>) {
         state.idle_readers += 1;
-        let mut last_streak = 0;
-        while state.streak >= STREAK_MIN && state.streak != last_streak {
-            last_streak = state.streak;
+        let mut streak_before_wait = None;
+        while state.streak >= STREAK_MIN && Some(state.streak) != streak_before_wait {
+            streak_before_wait = Some(state.streak);
             self.streak_ended.wait_for(state, IDLE_TIME);
         }
         state.idle_readers -= 1;
@@ -112,6 +112,7 @@ impl Polling {
 
         let took = begun.elapsed();
         let mut state = self.state.lock();
+        // A poll that has used up its time counts as in vain, even if it has found a request in the end.
         let was_successful = took < POLL_TIME;
         if was_successful {
             state.credit = CREDIT_MAX.min(state.credit + SAVED);

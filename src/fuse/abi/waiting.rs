@@ -28,7 +28,7 @@ pub type Signal = tokio::sync::SetOnce<()>;
 ///
 /// Even after the signal, a living caller must learn whether it has got the lock. So the work is abandoned only if the
 /// caller is killed. The mount cannot see that for a caller in another pid namespace ([`UNKNOWN_THREAD`]), whose work
-/// is abandoned once `timeout` has passed after the signal.
+/// is abandoned once `timeout` and [`GRACE`] have passed after the signal.
 pub async fn until_signal(
     tid: u32,
     signal: &Signal,
@@ -46,7 +46,7 @@ pub async fn until_signal(
 }
 
 /// Run `work` to its end. It is abandoned with `EINTR` if the caller is killed, and with `ETIMEDOUT` if it exceeds the
-/// deadline.
+/// deadline by [`GRACE`].
 pub async fn bounded<T>(tid: u32, deadline: Instant, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
     match tokio::time::timeout_at((deadline + GRACE).into(), unless_killed(tid, work)).await {
         Ok(outcome) => outcome,

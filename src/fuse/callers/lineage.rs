@@ -60,17 +60,18 @@ impl Lineage {
     /// Whether the caller ran under a `keelfs lock` whose lock may have another holder by now. Does not block.
     pub fn has_lost_guard(&self) -> bool {
         let Some(processes) = &self.0 else { return false };
-        let Some(process) = processes.first() else { return false };
+        let Some(caller) = processes.first() else { return false };
         let names = [GUARD_NAME.to_bytes(), LOST_GUARD_NAME.to_bytes()];
-        let mut guards = processes.iter().filter(|ancestor| names.contains(&ancestor.name.as_bytes()));
+        let mut guards = processes.iter().filter(|process| names.contains(&process.name.as_bytes()));
 
         // The lineage may be old, so read the present name of each guard.
         guards.any(|guard| match proc::living_name(guard.pid) {
             Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
             Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
             // The guard has ended. A guard ends normally only after all other processes with its SID (the id that
-            // setsid(2) assigns). So if the caller still has that SID, the guard was killed.
-            _ => proc::number(process.pid, "NSsid:") == Some(guard.sid),
+            // setsid(2) assigns) have ended. So if the caller still runs with that SID, the guard was killed, and no
+            // longer protects the lock. The line `NSsid:` in `/proc` has the caller's present SID.
+            _ => proc::number(caller.pid, "NSsid:") == Some(guard.sid),
         })
     }
 }

@@ -30,7 +30,8 @@ struct OpenFile {
     /// The id of the process that has opened the file. `None`: it cannot be identified.
     ///
     /// A request names only the thread, which may end before the file is closed, so the mount looks up the process in
-    /// `/proc`. For a read-only handle it saves that cost, and stores the id of the thread.
+    /// `/proc`. For a read-only handle it saves that cost, and stores the id of the thread. That id equals the id of
+    /// the process only if the thread is the main thread.
     opener: Option<u32>,
     opened: Opening,
     /// The file is open for reading and writing, as a writable shared mapping needs.
@@ -58,6 +59,7 @@ impl OpenFile {
     /// Whether this handle may belong to the holder of a lock: one of the holder's processes may have opened it, in the
     /// session of the lock or in an earlier one. A handle from a later session was opened after the lock was lost.
     fn belongs_to(&self, holder: &LocalHolder) -> bool {
+        // An opener that cannot be identified may be any process, and so may be one of the holder's.
         let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
         self.opened.session <= holder.requester.session && is_of_holder
     }
@@ -113,6 +115,7 @@ impl OpenFiles {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
             if file.allows_stores && file.mappers.len() < MAPPERS_MAX {
+                // The id of the opener's process is also the id of its main thread.
                 let opener = file.opener.map(|tid| Mapper { handle, tid });
                 let other_reader = reader.filter(|reader| reader.handle == handle && Some(*reader) != opener);
                 let mappers = other_reader.into_iter().chain(opener);

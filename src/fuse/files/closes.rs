@@ -77,11 +77,12 @@ impl Closes {
 
 /// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
-    // When the reports so far would have been sent, at one per `INTERVAL`. A report may go `AHEAD_MAX` before that
-    // time.
+    // The schedule: each report moves `due` on by one `INTERVAL`, and may be sent up to `AHEAD_MAX` before `due`. So
+    // after a quiet time, reports go at once until `due` is `AHEAD_MAX` in the future.
     let mut due = Instant::now();
     while let Some(first) = closed.recv().await {
-        // After a refusal, the pause also uses up the allowance for a burst, so that this report really waits.
+        // After a refusal, this report must wait for `UNSUPPORTED_TIME`. `AHEAD_MAX` is added, because the report is
+        // sent that much before `due`.
         let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
         let pause = if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
         due = due.max(Instant::now()) + pause;

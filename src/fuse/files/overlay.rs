@@ -155,6 +155,7 @@ impl Overlay {
         let id = state.next;
         state.next += 1;
         let inode = state.inodes.entry(ino).or_default();
+        // A write-back proves that the kernel has pages of the file.
         inode.has_pages |= kind == WriteKind::WriteBack;
         inode.in_flight.push(InFlight { id, kind, range });
         PendingWrite { overlay: self.clone(), ino, id }
@@ -270,8 +271,9 @@ impl PendingWrite {
         pages.freeze()
     }
 
-    /// Remember that the write has put `data` at `offset`. `version` and `size` are those of the file after the write.
-    /// Must be called before the kernel gets the reply, and within a tokio runtime.
+    /// Remember that the write has put `data` at `offset`, if the kernel may have pages of the file. `version` and
+    /// `size` are those of the file after the write. Must be called before the kernel gets the reply, and within a
+    /// tokio runtime.
     pub fn completed(self, offset: u64, version: LogIndex, size: u64, data: Bytes) {
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
@@ -324,7 +326,8 @@ impl PageRead {
     /// file ends there. The pages now contain all writes up to this version.
     pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
         let page_bytes = self.overlay.page_bytes;
-        // The kernel caches only pages that were read completely.
+        // The kernel caches only pages that were read completely. The range ends after `length`, not after `bytes`,
+        // because the kernel fills the rest of a short read with zeros.
         let start = self.offset.next_multiple_of(page_bytes);
         let end = self.offset.saturating_add(length) / page_bytes * page_bytes;
         let pages = start..end;
@@ -405,7 +408,10 @@ impl Completed {
             return;
         }
         let relative_to = |start: u64| (overlap.start - start) as usize..(overlap.end - start) as usize;
-        if bytes.get(relative_to(offset)) != self.data.get(relative_to(self.offset)) {
+        // `now_in_file` is `None` if the file ends before the end of the overlap, which counts as a difference too.
+        let now_in_file = bytes.get(relative_to(offset));
+        let written = self.data.get(relative_to(self.offset));
+        if now_in_file != written {
             cut(&mut self.current, &overlap);
         }
     }

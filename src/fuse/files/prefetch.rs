@@ -5,7 +5,7 @@
 //! lookups. So after a few misses the mount reads a page, and after some more misses the next one.
 //!
 //! Reading a full page takes about as long as [`MISSES_PER_PAGE`] lookups. So even if no page is ever used, a long
-//! series of lookups takes at most twice as long.
+//! series of lookups takes at most twice as long as without reading ahead.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::Ino;
@@ -39,6 +39,7 @@ impl Prefetch {
     /// the cookie after which the page begins.
     pub fn missed(&self, directory: Ino) -> Option<u64> {
         let mut directories = self.directories.lock();
+        // Take the entry out and insert it again, which renews its expiry.
         let mut ahead =
             directories.remove(&directory).unwrap_or(ReadAhead { misses_left: MISSES_FIRST, next: Some(0) });
         ahead.misses_left = ahead.misses_left.saturating_sub(1);

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 /// The kernel may not cache attributes that depend on more objects than this, as with many hard links.
 const DEPENDENCIES_MAX: usize = 16;
 /// The pause before a notification is sent again, if the kernel did not have the inode yet.
-const PROCESS_POLL: Duration = Duration::from_micros(50);
+const RETRY_PAUSE: Duration = Duration::from_micros(50);
 
 /// The grants for attributes.
 pub struct CachedAttributes {
@@ -71,13 +71,14 @@ impl CachedAttributes {
         time.saturating_sub(ATTRIBUTE_SCHEDULING_TIME).min(ATTRIBUTE_CACHE_TIME)
     }
 
-    /// Have the kernel drop the attributes that depend on these objects. With `None`, it drops all attributes. Only in
-    /// that case may the lease have ended.
+    /// Have the kernel drop the attributes that depend on these objects. With `None`, it drops all attributes.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         let dependents = self.dependents.lock().take(objects);
         let deadline = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
             let Some(lease_end) = self.inodes.and_then(ino, |inode| inode.revoke_grant()) else { continue };
+            // The notification may be sent only under the lease of the grant. A call that names objects always comes
+            // under that lease. A call with `None` may also come after its end, and the grant has then expired anyway.
             let is_within_lease = objects.is_some() || lease_end > Instant::now();
             if is_within_lease {
                 self.notify(ino, deadline);
@@ -97,7 +98,7 @@ impl CachedAttributes {
             if is_dropped || is_forgotten() || Instant::now() >= deadline {
                 return;
             }
-            std::thread::sleep(PROCESS_POLL);
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 }

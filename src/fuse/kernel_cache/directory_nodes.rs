@@ -95,8 +95,8 @@ pub fn inode_of(INodeNo(id): INodeNo) -> Ino {
 impl DirectoryNodes {
     /// Choose the node for a reply with this directory, and count that reply.
     pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller) -> INodeNo {
-        // The root never moves. Neither do the directories with larger numbers: those in `.snapshots`, and those that
-        // the mount makes up for the replay process.
+        // The root never moves. Neither do the directories whose numbers need more than `INODE_BITS`: those in
+        // `.snapshots`, and those that the mount makes up for the replay process. So none of them needs a record.
         if ino == Ino::ROOT || ino.0 >> INODE_BITS != 0 {
             return INodeNo(ino.0);
         }
@@ -105,6 +105,7 @@ impl DirectoryNodes {
             Route::Name { parent } => table.choose(ino, parent, caller, Duplicates::Allowed),
             Route::Replay { parent } => table.choose(ino, parent, caller, Duplicates::Forbidden),
             Route::Itself(id) => id,
+            // If the directory has several nodes, `..` gets the one that was placed last.
             Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
         table.node(id).lookups += 1;
@@ -174,11 +175,11 @@ impl NodeTable {
             return node.id;
         }
 
-        // The move must not be tried if this is already the kernel's second try. Nor if the kernel still has `parent`
-        // below the directory: it would fail with ELOOP, and not try again.
+        // The move must not be tried if this is already the kernel's second try. Nor must it be tried if the kernel
+        // still has `parent` below the directory: the system call would fail with ELOOP, and would not be repeated.
         let move_would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
-        // If `parent` has duplicates, the directory may be known in another one of them. It gets a duplicate of its own
-        // here, because a move would change the `..` of all processes that work in the directory.
+        // If `parent` has duplicates, the kernel may have the directory in another one of them. The directory then gets
+        // a duplicate too, because a move would change the `..` of all processes that work in the directory.
         let is_duplicate_of_parent = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
         let is_in_duplicate = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_duplicate_of_parent));
         let needs_duplicate = move_would_fail || is_in_duplicate;
@@ -191,7 +192,8 @@ impl NodeTable {
         }
 
         // Let the kernel try the move. If the node was placed after this lookup arrived, as by a rename of this mount,
-        // the lookup may have found the old name. So `parent` is then not recorded as the target of a move.
+        // the lookup may have found the old name. So `parent` is then not recorded as the target of a move. Without
+        // that record the mount cannot learn the outcome, so it assumes that the kernel repeats the system call.
         if caller.arrived > node.placed {
             self.node(node.id).may_have_left = true;
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
@@ -242,7 +244,8 @@ impl NodeTable {
         ancestors.any(|id| id == upper)
     }
 
-    /// An id for a further node of this directory. `None`: it has too many duplicates.
+    /// An id for a further node of this directory. That is the plain inode number if the kernel has forgotten the node
+    /// with that id. `None`: the directory has too many duplicates.
     fn unused_id(&self, ino: Ino) -> Option<INodeNo> {
         let duplicates = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
         let mut ids = [ino.0].into_iter().chain(duplicates).map(INodeNo);

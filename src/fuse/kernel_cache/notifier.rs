@@ -50,6 +50,7 @@ impl Notifier {
     }
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
+        // The further ids of a directory need no message: the kernel may cache no attributes of such a directory.
         let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
         // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. The length 0 means up to the end.
         self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
@@ -61,8 +62,10 @@ impl Notifier {
     /// with a null pointer as the data. The kernel raises the size first. It then locks the first page of the range,
     /// fails to read the data, and leaves the page unchanged.
     pub fn extend(&self, ino: Ino, size: u64) {
+        // The range is the whole file, or the last `STORE_BYTES_MAX` of a larger file.
         let length = size.min(STORE_BYTES_MAX) as usize;
-        // `struct fuse_notify_store_out`: the inode, the offset, the length, and padding.
+        // `struct fuse_notify_store_out`: the node, the offset, the length, and padding. The node id of a file is
+        // always its inode number.
         let mut body = [ino.0, size - length as u64].map(u64::to_ne_bytes).concat();
         body.extend([length as u32, 0].into_iter().flat_map(u32::to_ne_bytes));
         let mut message = [header(NOTIFY_STORE, body.len() + length), body].concat();

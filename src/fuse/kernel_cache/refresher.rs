@@ -32,10 +32,11 @@ struct FileId {
     ino: u64,
 }
 
-/// The descriptors that a thread has of one file.
+/// The descriptors that a thread of a program has of one file, while the thread waits for a reply about that file.
 pub struct FileDescriptors {
     id: FileId,
-    /// Their paths in `/proc`. The thread's system call keeps one of them open, but other threads may close the rest.
+    /// Their paths in `/proc`. The thread's system call uses one of them, but the mount does not know which. Other
+    /// threads of the program may close the rest meanwhile.
     descriptors: Vec<PathBuf>,
 }
 
@@ -64,7 +65,7 @@ impl Refresher {
         Ok(Refresher { device, tid, requests })
     }
 
-    /// Find the descriptors that this thread has of a file. `None`: it has none, or this process may not list them.
+    /// Find the descriptors that the thread `tid` has of a file. `None`: it has none, or the mount may not list them.
     /// Takes time in proportion to all descriptors of the thread, but sends no request to the mount.
     pub fn find(&self, tid: u32, ino: Ino) -> Option<FileDescriptors> {
         let id = FileId { device: self.device, ino: ino.0 };
@@ -105,8 +106,9 @@ fn run(started: &Sender<std::io::Result<u32>>, requests: &Receiver<RefreshReques
 
 /// Open the file through the first descriptor that still leads to it.
 fn open_any(file: &FileDescriptors) -> Option<OwnedFd> {
-    // Another thread may have closed a descriptor and reused its number, so check which file was opened.
+    // With `O_PATH`, the kernel sends the mount no `open` request, and the result still serves for `statx`.
     let open = |path| rustix::fs::open(path, OFlags::PATH, Mode::empty()).ok();
+    // Another thread may have closed a descriptor and reused its number, so check which file was opened.
     file.descriptors.iter().filter_map(open).find(|opened| id_of(opened, Path::new("")) == Some(file.id))
 }
 

@@ -38,8 +38,8 @@ impl GrantedRanges {
         self.limit();
     }
 
-    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent. The
-    /// cluster may have made a later grant after the unlock, so later grants stay whole.
+    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent. A grant
+    /// with a higher number stays whole, because the cluster may have applied that lock after the unlock.
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
         let (older, newer): (Vec<LockGrant>, Vec<LockGrant>) = self.0.iter().partition(|grant| grant.number <= up_to);
         self.0 = newer;
@@ -52,6 +52,7 @@ impl GrantedRanges {
     /// Replace too many ranges by one that covers the whole file.
     fn limit(&mut self) {
         if self.0.len() > RANGES_MAX {
+            // With the highest number, no unlock that was sent before any of these grants can cut the merged range.
             let number = self.0.iter().map(|grant| grant.number).max().unwrap_or_default();
             self.0 = vec![LockGrant { number, range: WHOLE_FILE }];
         }

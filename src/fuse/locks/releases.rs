@@ -16,6 +16,7 @@ impl LockTable {
     /// they were taken through. Returns the owners to release.
     pub fn flushed(&self, ino: Ino, owner: u64) -> Vec<LockOwner> {
         let is_closed = |requester: &Requester| requester.owner == LockOwner::Posix(owner);
+        // The owner's locks end even if it has further handles of the inode, so no handle exempts it.
         let stays_open = |_: &Requester| false;
         self.take_owners(ino, is_closed, stays_open)
     }
@@ -76,8 +77,8 @@ impl LockTable {
         owners.sort_unstable();
         owners.dedup();
 
-        // On a database's index, the mount holds a lock of its own for its programs, a claim. If no program needs that
-        // lock any more, its owner is released too.
+        // If the file is a database's index, the mount may hold a *claim*: a lock in the cluster on behalf of all its
+        // programs. The claim has an owner of its own. If no program needs the claim any more, release that owner too.
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);

@@ -1,8 +1,8 @@
 //! Mounting and unmounting.
 //!
-//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.21 cannot set the file
-//! system type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the setuid program
-//! `fusermount3`.
+//! keelfs makes the mount without fuser, and then passes it the open device, because the `mnt` module of fuser 0.21
+//! cannot set the file system type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the
+//! setuid program `fusermount3`.
 //!
 //! The kernel's table ([`table`]) shows which mounts are keelfs mounts, by the type `fuse.keelfs`. If the process of
 //! such a mount was killed, every access fails with ENOTCONN. This dead mount is removed before a new one is made.
@@ -96,12 +96,12 @@ fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
 /// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a
 /// dead mount of another file system. A live mount of another file system counts as an ordinary directory.
 pub fn clear(path: &Path) -> Result<(), MountError> {
-    let shown = || path.display().to_string();
+    let already_mounted = || MountError::Mounted { path: path.display().to_string() };
     for _ in 0..DEAD_MOUNTS_MAX {
         let Some(entry) = mounted_at(path) else { break };
         let is_ours = entry.is_ours();
         match probe(path) {
-            Ok(()) if is_ours => return Err(MountError::Mounted { path: shown() }),
+            Ok(()) if is_ours => return Err(already_mounted()),
             Ok(()) => break,
             Err(error) if is_ours && error.raw_os_error() == Some(libc::ENOTCONN) => {
                 tracing::info!("removing a dead keelfs mount at {}", path.display());
@@ -109,7 +109,7 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
                     .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
             }
             // The mount is slow or fails in another way, so its process may be alive.
-            Err(_) if is_ours => return Err(MountError::Mounted { path: shown() }),
+            Err(_) if is_ours => return Err(already_mounted()),
             Err(error) => return Err(MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() }),
         }
     }
@@ -168,7 +168,7 @@ fn fuse_options(options: &MountOptions) -> String {
 fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<OwnedFd, MountError> {
     let user = format!("user_id={},group_id={}", rustix::process::getuid(), rustix::process::getgid());
     let labels: String = labels(options).iter().map(|label| format!(",{label}")).collect();
-    // 40000 is the octal file type of a directory. The kernel requests the other attributes of the root.
+    // `rootmode=40000` is the octal file type of a directory. The kernel asks for the root's other attributes later.
     let data = format!("fd={},rootmode=40000,{user},{}{labels}", device.as_raw_fd(), fuse_options(options));
     let data = CString::new(data).map_err(|error| refused(&error))?;
     let source = sanitized(&options.source);
@@ -189,12 +189,12 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
     Ok(device.into())
 }
 
-/// Make the file system of a read-only mount writable again, and leave the mount itself read-only. `mount(2)` makes
-/// both read-only.
+/// Make the file system of a read-only mount writable again, and leave the mount itself read-only. The kernel has one
+/// read-only flag for a file system and one for each mount of it, and `mount(2)` sets both.
 ///
 /// The option `notify` needs this. Its [replay process](crate::replay) raises inotify events by repeating the changes
-/// of other mounts as system calls, through a private, writable copy of the mount. If another program gets a change
-/// past the kernel, the mount's process refuses it.
+/// of other mounts as system calls, through a private, writable copy of the mount. If another program uses such a copy,
+/// the kernel permits its changes, but the mount's process refuses them.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;

@@ -24,8 +24,9 @@ pub struct MountInfo {
     pub parent: u32,
     /// The major and minor number of the mounted file system.
     pub device: (u32, u32),
-    /// The directory of the file system that this mount shows.
+    /// The directory that this mount shows, as a path from the root of the mounted file system.
     pub root: PathBuf,
+    /// The mount point, as a path from the root directory of the process whose table this is.
     pub path: PathBuf,
     /// Separated by commas: `rw,nosuid,nodev,relatime`.
     pub flags: String,
@@ -68,6 +69,7 @@ impl MountInfo {
             path: unescape(path),
             flags: text(flags).into(),
             is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
+            // The last field has the options of the file system.
             writes_behind: fs_type == FILE_SYSTEM_TYPE && text(after_dash.last()?).contains(WRITE_BEHIND_MARK),
             fs_type: fs_type.into(),
         })
@@ -131,6 +133,8 @@ pub fn parse_device(text: &str) -> Option<(u32, u32)> {
 ///
 /// After `chroot`, the table may lack the mount on which another one is mounted. It is then unknown which file system
 /// has that mount point. The result includes it to be safe, but only as its last name: `b`.
+///
+/// If `device` is `None` because it is unknown, the result has only these last names.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
     let mounts: HashMap<u32, MountInfo> =
         MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();

@@ -126,6 +126,7 @@ impl Call {
             self.note_failed_handle(ino, handle, errno);
             errno
         };
+        // For a file in `.snapshots`, the kernel has another inode number than the cluster.
         let file = self.cluster_ino(ino);
         let freshness = self.mounted.options.freshness;
         // The usual read needs only the bytes. A read of pages also needs the file's version, to tell later whether the
@@ -134,8 +135,8 @@ impl Call {
             return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
         }
 
-        // The kernel takes the end of a short read of pages for the end of the file. So if the file has grown
-        // meanwhile, read again.
+        // If a read of pages returns fewer bytes than requested, the kernel assumes that the file ends there. So if the
+        // file has grown since the bytes were read, read again. The last try is returned in any case.
         let mut tries = 0;
         loop {
             let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
@@ -180,12 +181,13 @@ impl Call {
         // The kernel may use a directory's attributes to resolve a path, so wait until it has no outdated name there.
         self.before_search(&found).await;
         let attributes = self.prepare_reply(found, purpose).await;
+        // If the kernel may check a search of this directory with old permissions, the mount must repeat that check.
         self.note_recheck(&attributes);
         Ok(Reported { attributes, caller: self.caller() })
     }
 
-    /// Write data, and return its length. `at`: where the kernel assumes that the data goes, which may be wrong for an
-    /// append. `pending`: the result of [`WriteAt::register`].
+    /// Write data, and return its length. `target` says where the data goes. `at` is where the kernel assumes that it
+    /// goes, which may be wrong for an append. `pending`: the result of [`WriteAt::register`].
     pub async fn write(
         &self,
         at: Position,
@@ -204,6 +206,7 @@ impl Call {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
+                // The file's close must be reported as one after a change. For other writes, `change` records that.
                 self.handles().note_written(ino);
                 let pages = pending.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
@@ -218,7 +221,8 @@ impl Call {
         }
 
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
-        // Tell the overlay where the data really went. The kernel raises its size by the offset that it has assumed.
+        // The overlay needs the offset where the data really went. But `after_change` needs the end that the kernel has
+        // assumed, because the kernel raises its size of the file to that end.
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         pending.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
@@ -331,7 +335,8 @@ impl Call {
         changes: AttributeChanges,
     ) -> Result<Attributes, Errno> {
         let size = changes.size;
-        // The caller sets the modification time. Write dirty pages back first, or their write-back would set it again.
+        // If the caller sets the modification time, write dirty pages back first, or their write-back would set it
+        // again. This is skipped for a truncation, during which the kernel writes no pages back.
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
             self.write_back_pages(ino).await;
         }
@@ -368,6 +373,7 @@ impl Call {
         // The size that the file has at least afterwards. With `FALLOC_FL_KEEP_SIZE`, the call guarantees none.
         let min_size = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let may_extend = min_size > 0;
+        // The kernel discards other replies about the file during such a call. The guard records that until the reply.
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
@@ -381,7 +387,7 @@ impl Call {
         self.sync_for(ino, handle).await
     }
 
-    /// An allocation reserves nothing, but fails at once if it is larger than the free space.
+    /// An allocation reserves nothing. But a large allocation fails at once if it exceeds the free space.
     async fn check_free_space(&self, ino: Ino, mode: AllocateMode, length: u64) -> Result<(), Errno> {
         let needs_space = matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize);
         if !needs_space || length < CHECKED_ALLOCATION_BYTES {
@@ -392,7 +398,8 @@ impl Call {
         if free >= length {
             return Ok(());
         }
-        // The range may cover bytes that the file already has, and those need no free space. Count all of them.
+        // The range may cover bytes that the file already has, and those need no free space. Assume that all bytes of
+        // the file lie within the range.
         let allocated = self.attributes(ino).await?.allocated;
         if free.saturating_add(allocated) >= length { Ok(()) } else { Err(Errno::ENOSPC) }
     }
@@ -434,6 +441,7 @@ impl Call {
     /// `copy_file_range(2)`. Returns the number of copied bytes. If it is less than `length`, the caller continues with
     /// another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
+        // The source may be in `.snapshots`, where the kernel has other inode numbers than the cluster.
         let from = Position { ino: self.cluster_ino(from.ino), ..from };
         let command = Command::CopyRange {
             from: from.ino,
@@ -459,8 +467,8 @@ impl Call {
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
-    /// With write-behind, a copy from a small file without holes is faster as a write, because a write can be queued.
-    /// Returns the bytes to write in that case.
+    /// With write-behind, a copy from a small file without holes into another file is faster as a write, because a
+    /// write can be queued. Returns the bytes to write in that case.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
         if !self.mounted.writes_behind() || from.ino == to.ino {
             return Ok(None);

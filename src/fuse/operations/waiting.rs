@@ -75,6 +75,7 @@ impl Mounted {
         let deadline = arrived + FOREVER;
         let call = Call { mounted: self, credentials: Credentials::default(), tid: UNKNOWN_THREAD, arrived, deadline };
 
+        // `peek` reads the state of the nearest node, however old it is, and so needs no majority.
         let attributes = call.proxy().peek(ask::attributes(root).query, call.deadline).await;
         if let Ok(attributes) = attributes.and_then(ask::typed) {
             outage.note_first_root(attributes);
@@ -112,6 +113,8 @@ impl Call {
         };
         let current = async {
             let opened = self.open_checked(self.ino(inode), 0).await?;
+            // Even now, the kernel may have checked this open with the last known attributes of an earlier reply. The
+            // caller then has a mark, which passes to the handle.
             Ok(Opened { is_unchecked: self.take_unchecked(self.ino(inode)), ..opened })
         };
         self.or_in_outage(current, last_known).await
@@ -173,6 +176,7 @@ impl Call {
             }
             Ok(capacity)
         };
+        // Quotas make the answer depend on the inode. If none is remembered for this inode, use that of the root.
         let last_known =
             async |outage: &Outage| outage.last_capacity(ino).or_else(|| outage.last_capacity(self.mounted.root.ino()));
         self.or_in_outage(current, last_known).await
@@ -203,9 +207,10 @@ impl Call {
         written: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
         let is_abandoned = || {
-            let users = self.mounted.fencing.lockers(ino);
+            let lockers = self.mounted.fencing.lockers(ino);
             let is_claimed = self.mounted.locks.claim_session(ino).is_some();
-            is_claimed && !users.is_empty() && users.into_iter().all(proc::is_ending)
+            // If no locker is known, nothing shows that the users of the pages are exiting.
+            is_claimed && !lockers.is_empty() && lockers.into_iter().all(proc::is_ending)
         };
         self.or_in_outage(written, async |outage: &Outage| wait_for_outage_and(outage, is_abandoned).await).await
     }
@@ -254,6 +259,7 @@ impl Call {
         let ino = self.ino(inode);
         let newest = || self.inodes().with(ino, |inode| inode.newest);
         if inode == INodeNo::ROOT {
+            // If the mount has no record of the root yet, use the attributes that `prepare_for_outage` has fetched.
             return newest().or(outage.first_root());
         }
 

@@ -50,6 +50,7 @@ impl Replayed {
         match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
             Shown::Inode(ino) => self.entry(ino).await.map(Some),
             Shown::Missing => Err(Errno::ENOENT),
+            // The name is none of the shown names, so it is looked up in the present tree, as for any other process.
             Shown::Present => self.call.lookup(parent, name).await,
         }
     }
@@ -82,6 +83,7 @@ impl Replayed {
         Ok(())
     }
 
+    /// `getattr`. `number` is the kernel's node id. The root's id means the directory that is at the mounted path now.
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
         let ino = self.call.current_ino(number).await?;
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;

@@ -41,7 +41,7 @@ const ROOT_PATH: &[u8] = b"";
 pub struct Follower {
     mounted: Arc<Mounted>,
     mount_point: PathBuf,
-    /// The path of the mounted directory in the tree.
+    /// The path of the mounted directory in the tree. The paths in events begin at that directory.
     top: Bytes,
     /// The last entry whose events were fetched. `None`: unknown, so the next request only asks for the newest entry.
     through: Option<LogIndex>,
@@ -85,7 +85,7 @@ impl Follower {
             mount_points: Vec::new(),
             mount_points_read: Instant::now(),
         };
-        // The first answer tells from which entry on to follow.
+        // The first answer has no events. It only sets `through` to the newest entry, from which on the mount follows.
         let first_answer = follower.fetch_events(START_TIME).await;
         follower.has_gap = first_answer.is_none();
         follower
@@ -104,6 +104,7 @@ impl Follower {
         let mut last_answer_at = Instant::now();
         loop {
             // Some requests of programs wait until the events of a certain entry are raised, so publish the progress.
+            // At this point, all events that were fetched have been handled.
             self.mounted.replay.note_replayed(self.through);
 
             // The next events may have happened right after the last answer, and have waited at the node since.
@@ -160,6 +161,7 @@ impl Follower {
         match self.restores.translate(event) {
             Translation::Nothing => true,
             Translation::Event(event) => self.replay(&event, is_late).await,
+            // A restore has filled this directory, so the event is followed by events for the directory's entries.
             Translation::Entries(event, directory) => {
                 let is_raised = self.replay(&event, is_late).await;
                 if is_raised { self.announce_entries(&directory).await } else { false }
@@ -185,7 +187,8 @@ impl Follower {
 
     /// Raise one event. `false`: watchers may have missed it.
     async fn replay(&mut self, event: &Event, is_late: bool) -> bool {
-        // An event that may have replaced a whole subtree cannot be repeated as one system call.
+        // An event that may have replaced a whole subtree cannot be repeated as one system call. At the mount's root,
+        // which has the empty path, every event counts as such, except a change of the root's attributes.
         let replaces_root = event.site.path.is_empty() && event.kind != EventKind::Attributes;
         let rescans_directory = event.kind == EventKind::Rescan && event.file == FileKind::Directory;
         if replaces_root || rescans_directory {
@@ -207,8 +210,9 @@ impl Follower {
             return true;
         }
 
-        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. An event that
-        // this mount can never raise counts as done, and makes no gap.
+        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. The last plan
+        // unlinks and moves no inodes of the tree, but only stand-ins. An event that this mount can never raise counts
+        // as done, and makes no gap.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             let executed = self.execute(steps).await;
@@ -247,12 +251,12 @@ impl Follower {
         }
     }
 
-    /// Tell all watchers at or below a path to look again. `false`: the cluster has not answered.
-    async fn rescan(&mut self, below: &[u8]) -> bool {
+    /// Tell all watchers at or below the path `subtree` to look again. `false`: the cluster has not answered.
+    async fn rescan(&mut self, subtree: &[u8]) -> bool {
         let root = self.mounted.root.ino();
         let others = self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root);
         for ino in [root].into_iter().chain(others) {
-            let Ok(step) = self.planner().rescan(ino, below).await else { return false };
+            let Ok(step) = self.planner().rescan(ino, subtree).await else { return false };
             // Only a missing answer fails the rescan. If the step fails because the inode has moved meanwhile, that
             // move has its own event.
             let executed = self.execute(Vec::from_iter(step)).await;

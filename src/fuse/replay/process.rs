@@ -54,9 +54,10 @@ impl ReplayProcess {
         let answered = timeout(CALL_TIME, self.calls.read_line(&mut result)).await;
         answered.map_err(|_| Error::other("it does not answer"))??;
 
-        // The reply to a `setattr` request is *unconditional*: the kernel accepts it even after a newer reply. So if
-        // the call has set attributes, newer replies about that inode may be waiting. The call has returned, so the
-        // kernel has processed the reply, and they can continue.
+        // If the call has caused a `setattr` request, the mount has noted the inode. The reply to that request is
+        // *unconditional*: the kernel accepts it even after a newer reply. So the mount holds back replies that have a
+        // larger size. Now the call has returned, so the kernel has processed the unconditional reply, and the other
+        // replies may be sent.
         if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }

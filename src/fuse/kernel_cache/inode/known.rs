@@ -82,12 +82,13 @@ pub struct Caching {
     /// `Some`: the mount has let the kernel cache the attributes, under a lease that ends at this time.
     pub granted: Option<Instant>,
     pub(super) steadiness: Steadiness,
-    /// As `sent`, but a change of the times alone does not reset it.
+    /// As `sent`, but for steadiness: a change of the inode's timestamps alone resets `sent`, and not this field.
     pub(super) steady_sent: Option<Instant>,
     /// The kernel has asked for the attributes, which proves that it has created its own inode. Until then, a
     /// notification may find no inode, and have no effect.
     pub(super) is_created: bool,
-    /// The number of the kernel's requests for an ACL that have found one, or that are still running.
+    /// The number of the kernel's requests for an ACL that have found one, or that are still running. Unless this is 0,
+    /// the kernel may have cached an ACL.
     pub(super) acl_reads: u32,
 }
 
@@ -213,6 +214,7 @@ impl KernelInode {
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = DecisiveAttributes::of(replied);
         self.size.lower_bound = self.accepted.size;
+        // The reply may be older than the newest attributes. If they differ, the kernel's copy is not steady.
         self.note_difference(self.accepted, DecisiveAttributes::of(&self.newest));
     }
 }
