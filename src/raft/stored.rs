@@ -26,6 +26,7 @@ pub struct StoredTree {
     /// of files is not listed: only [`StoredTree::read`] notices it.
     pub damage: Vec<String>,
     /// The log ends in an incomplete write, as after a crash. A disk that has lost the end of the log looks the same.
+    /// Always `false` for a log that had to be salvaged.
     pub is_torn: bool,
     log: Log,
 }
@@ -57,7 +58,7 @@ impl StoredTree {
     }
 
     /// Load the newest Raft snapshot, and apply the later entries up to the first unreadable one, which is added to
-    /// `damage`.
+    /// `damage`. The result has `is_torn: false`, because only the caller that has opened the log can know better.
     pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
@@ -127,6 +128,7 @@ fn apply(state: &mut State, entry: &Entry) -> io::Result<()> {
             let _ = state.apply(stamp, &stamped.request, body_length(&entry.body).into());
         }
     }
+    // The entry may have raised the format, so that later entries follow rules that this build does not know.
     if state.format() > FORMAT {
         let found = state.format();
         return Err(io::Error::other(format!(

@@ -48,8 +48,8 @@ impl Clock {
         self.last_reading.lock().is_some_and(|last| last.term == term)
     }
 
-    /// The stamp of a proposal in `term`, at `now`. `applied` is the cluster time of the last entry applied here.
-    /// Stamps never fall within a term.
+    /// The cluster time with which to stamp a proposal in `term`, at `now`. `applied` is the cluster time of the last
+    /// entry applied here. The results never fall within a term.
     pub fn stamp(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
         let mut last_reading = self.last_reading.lock();
         let time = time_at(*last_reading, term, applied, now);
@@ -74,6 +74,7 @@ fn time_at(last_reading: Option<Reading>, term: u64, applied: ClusterTime, now: 
             let elapsed = now.saturating_duration_since(last.at).as_nanos() as u64;
             ClusterTime(last.time.0.saturating_add(elapsed)).max(applied)
         }
+        // A reading of an earlier term is ignored: the time in which this node did not lead must not be added.
         _ => applied,
     }
 }

@@ -26,6 +26,7 @@ const FORMAT: u8 = 2;
 /// The content of an entry as it is stored, without the body. `keelfs log` shows it.
 ///
 /// Decoding always gives `C = Stamped`. The type parameter lets [`stamp`] encode only the first fields of a command.
+/// The other variants are encoded alike for any `C`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.

@@ -43,27 +43,29 @@ impl Holders {
     /// Give a node that has heard the entries up to `heard` a lease until `until`, or extend its lease, unless the node
     /// cannot keep up. Returns the end of its lease, which is `now` if it has none.
     ///
-    /// `last` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry, so
-    /// it needs to hear only later ones.
-    pub fn renew(&mut self, id: HolderId, heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
+    /// `log_end` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry,
+    /// so it needs to hear only later ones.
+    pub fn renew(&mut self, id: HolderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
         // Remove all leases that have ended, and remember which of their holders were late.
         for (ended_id, ended) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
             if ended.late_since.is_some() {
-                self.behind.insert(ended_id.node, last);
+                self.behind.insert(ended_id.node, log_end);
             }
         }
 
-        // A node that was late and has not caught up gets no new lease. Its next request must reach the present end of
-        // the log.
+        // A node that was late and has not caught up gets no new lease. Before it asks again, it must have heard the
+        // present end of the log. But `behind` is kept by node, so the late holder may have been another run of the
+        // node. A run that still has a lease of its own is therefore not refused.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
-        if is_still_behind && !self.holders.contains_key(&id) {
-            self.behind.insert(id.node, last);
+        let has_lease = self.holders.contains_key(&id);
+        if is_still_behind && !has_lease {
+            self.behind.insert(id.node, log_end);
             return now;
         }
 
         // Grant a new lease, or extend the present one unless its holder has been late for too long.
-        let holder = self.holders.entry(id).or_insert(Holder { heard: last, until, late_since: None });
+        let holder = self.holders.entry(id).or_insert(Holder { heard: log_end, until, late_since: None });
         holder.heard = holder.heard.max(heard);
         if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
             holder.until = holder.until.max(until);

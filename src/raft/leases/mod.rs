@@ -219,6 +219,7 @@ impl Leases {
         {
             let mut table = self.table.lock();
             table.touches.forget_applied(self.published.applied().0);
+            // On the leader, the applied entries were announced just before. The nodes with a lease must learn that.
             let has_holders = table.holders.nodes(Instant::now()).next().is_some();
             if has_holders {
                 self.announcement_wanted.notify_one();
@@ -307,7 +308,8 @@ impl Leases {
         }
     }
 
-    /// Wait for an event, or until a lease ends. If there is no lease, wait at most for [`IDLE_TIME`].
+    /// Wait for an event, until the lease of any node ends, or until the last lease of a client ends. If there is no
+    /// lease, wait at most for [`IDLE_TIME`].
     async fn wait_for_lease_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
             let table = self.table.lock();
@@ -459,6 +461,7 @@ impl Leases {
         };
         // The state lacks entries that may touch the answer, but only those that somebody may have seen make it stale.
         // The leader knows what it has announced. A follower must assume that each entry that it has heard is visible.
+        // `heard` can fall again, as when a first client gets a lease, but a report that was sent cannot be taken back.
         let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
         let wait_for = last_missing.min(maybe_seen);
         if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
@@ -471,6 +474,7 @@ impl Leases {
     /// result is what to drop, and for how long from the beginning of this call the client may cache answers.
     pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
         let arrived = Instant::now();
+        // `objects: None` tells the client to drop everything.
         let no_lease = (Invalidation { through: 0, objects: None }, Duration::ZERO);
         match dropped {
             Some(dropped) => self.table.lock().clients.confirm_dropped(client, dropped, arrived),
@@ -488,9 +492,10 @@ impl Leases {
             let now = Instant::now();
             let is_renewal_due = now >= renewal;
             // A client's lease must lie within that of this node. If this node has none, `note_reader` asks for one,
-            // and the client waits for it until the renewal is due.
-            let permit = self.note_reader();
-            let own_end = permit.and_then(|_| self.own_end());
+            // and the client waits for it until the renewal is due. `own_end` alone would not notice that a suspension
+            // of the machine has ended this node's lease.
+            let may_answer = self.note_reader().is_some();
+            let own_end = if may_answer { self.own_end() } else { None };
             {
                 let mut table = self.table.lock();
                 if table.is_stopping || (own_end.is_none() && is_renewal_due) {
@@ -572,9 +577,10 @@ impl LeaseTable {
         // What a node has heard of another leader says nothing about this one's entries.
         let heard = if leading.id.term == request.term { request.heard } else { 0 };
         // A stopping node still records what the holder has heard, but extends no lease.
-        let longest = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
+        let wanted_end = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
+        // The present end of the log is the entry that a new holder must apply before it answers anything.
         let first = self.received();
-        let until = self.holders.renew(holder, heard, first, longest, arrived);
+        let until = self.holders.renew(holder, heard, first, wanted_end, arrived);
         if self.is_stopping {
             return LeaseAnswer::default();
         }

@@ -117,7 +117,8 @@ impl Leases {
             table.lease = None;
             let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
             // The leader identifies a lease by `run`. If this request is delayed, it must not end the next lease of
-            // this node. So the next lease gets another `run`.
+            // this node. So the next lease gets another `run`. The leader only tells runs apart, so the size of the
+            // step has no meaning to it.
             table.run = table.run.wrapping_add(1 << 32);
             return NextReport::Send(leader, request);
         }
@@ -168,7 +169,10 @@ impl Leases {
         let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut table = self.table.lock();
         let now = Instant::now();
+        // An answered report is not repeated, even if the answer gives no lease. If a carried report has raised
+        // `delivered` meanwhile, this lowers it again, which costs at most a needless report.
         table.delivered = request.heard;
+        // An answer of another term gives no lease, because the leader has then ignored the report in the request.
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
             // A new lease lets this node answer only when it has applied the entry `answer.first`. An extension without

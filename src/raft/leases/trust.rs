@@ -79,6 +79,7 @@ impl Trust {
         // The trust is shorter than the voter lease, because the voters' clocks may run faster than this one.
         let until = sent + self.voter_lease.mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut promised = self.promised.lock();
+        // If the machine has slept since the round was sent, more time has passed than the monotonic clock shows.
         let has_trust_ended = until <= Instant::now() || !self.awake.since(sent);
         if has_trust_ended || promised.handing_over == Some(id) {
             return None;
@@ -110,6 +111,7 @@ impl Trust {
         // The request of a former leader is ignored: openraft rejects it, so it must not delay an election.
         if leader >= self.metrics.read(|metrics| metrics.vote.leader_id) {
             let mut promised = self.promised.lock();
+            // The pairs are ordered by the leader first, so an older leader never replaces a newer one.
             promised.heard = promised.heard.max(Some((leader, Instant::now())));
         }
     }

@@ -96,7 +96,7 @@ struct KnownSpace {
     /// The last report of each peer, and when it arrived.
     peers: BTreeMap<NodeId, (Instant, DiskReport)>,
     witnesses: BTreeSet<NodeId>,
-    /// When this node last refused entries.
+    /// When this node last refused entries. `None`: it never has, or has accepted entries since.
     refused: Option<Instant>,
     /// Since when this node, as the leader, tries to transfer leadership.
     transferring_since: Option<Instant>,
@@ -214,7 +214,7 @@ impl Disks {
         })
     }
 
-    /// Like [`Disks::decide`], but as if the witnesses had space.
+    /// Like [`Disks::decide`], but as if the witnesses had space. A refusal then means that the data nodes are full.
     pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
         self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
     }
@@ -283,9 +283,10 @@ impl Disks {
     fn is_far_behind(&self, node: NodeId) -> bool {
         let Some((_, report)) = self.known.lock().peers.get(&node).copied() else { return false };
         let durable = report.durable;
-        let uncommitted = self.log.bytes_since(self.log.committed().map_or(0, |id| id.index));
+        let uncommitted_bytes = self.log.bytes_since(self.log.committed().map_or(0, |id| id.index));
         let needs_snapshot = self.log.state().last_purged.is_some_and(|purged| purged.index > durable);
-        needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted) >= BEHIND_BYTES
+        // The peer lacks all entries after `durable`, but only the committed ones count.
+        needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted_bytes) >= BEHIND_BYTES
     }
 
     /// The bytes that a majority has space for, as far as this node knows. A voter without a recent report counts as

@@ -35,6 +35,7 @@ impl Retention {
     /// The newest horizon that this witness knows. `None`: this node is a data node.
     pub fn horizon(&self, state: &State) -> Option<LogIndex> {
         let from_state = state.is_witness(self.own).then(|| state.horizon());
+        // `None` is less than any `Some`, so the node counts as a witness if either source says so.
         from_state.max(*self.from_leader.lock())
     }
 

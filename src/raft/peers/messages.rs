@@ -61,7 +61,8 @@ pub const TIME_PASSED: u8 = 15;
 /// From a node with readers to the leader. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
 /// The leader asks a data node how far its snapshot reaches, because witnesses free only bodies that the snapshots of
-/// data nodes cover. Request: an index that the snapshot should reach. Response: the index of the newest snapshot.
+/// data nodes cover. Request: an index. If the receiver has applied that entry and its newest snapshot ends earlier, it
+/// begins another snapshot. Response: the index of the newest finished snapshot.
 pub const COVERED: u8 = 17;
 /// The leader tells a witness the *horizon*: the index up to which witnesses may free all bodies. Request: a committed
 /// horizon. The response is empty.
@@ -110,8 +111,8 @@ pub struct PackedEntry {
 
 /// The response to an append, with the space on the follower's disk.
 ///
-/// The body of the message may be a [`LeaseRequest`]. There it asks for no lease, and only reports which entries the
-/// follower has heard ([`with_report`]).
+/// The body of the message may contain the follower's report of which entries it has heard ([`with_report`]). The
+/// report has the type [`LeaseRequest`], but asks for no lease.
 #[derive(Serialize, Deserialize)]
 pub struct Appended {
     pub answer: AppendAnswer,
@@ -393,7 +394,8 @@ pub fn items(mut body: Bytes) -> Result<Vec<Bytes>, CodecError> {
     Ok(items)
 }
 
-/// For fuzz tests: whether a request or a response can be decoded.
+/// For fuzz tests: whether the message can be decoded as a request of its kind, or for some kinds as a response.
+/// [`INTRODUCE`] and [`LEASE`] are not covered, and give `false` like an unknown kind.
 pub fn is_decodable(message: &Message) -> bool {
     fn is<T: DeserializeOwned>(message: &Message) -> bool {
         header::<T>(message).is_ok()

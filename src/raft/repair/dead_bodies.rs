@@ -40,6 +40,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// On the leader: those of the bodies `indexes` that are dead in this state.
 pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
+    // No file refers to the body of an entry that is not applied yet either, but such a body may still become live.
     indexes.retain(|index| LogIndex(*index) <= state.applied() && !state.refers_to(LogIndex(*index)));
     indexes
 }
@@ -93,14 +94,15 @@ async fn free(parts: &Parts) -> io::Result<u64> {
     // node needs. It holds this lock meanwhile, as does everything that frees space.
     let space = parts.space.clone().lock_owned().await;
     // First free the dead bodies that this node's own, older state does not need either.
-    let (needed, unneeded): (Vec<u64>, Vec<u64>) =
+    let (needed_here, unneeded): (Vec<u64>, Vec<u64>) =
         compute(|| dead.into_iter().partition(|index| parts.needs_body(LogIndex(*index))));
     let mut bytes = discard(parts, &unneeded, space).await?;
 
-    // Free the others only if the node can then catch up.
-    if !needed.is_empty() && can_catch_up_without(parts, &needed).await? {
+    // Free the dead bodies that this node's own state still needs only if the node can then catch up.
+    if !needed_here.is_empty() && can_catch_up_without(parts, &needed_here).await? {
+        // The first `discard` has released the lock.
         let space = parts.space.clone().lock_owned().await;
-        bytes += discard(parts, &needed, space).await?;
+        bytes += discard(parts, &needed_here, space).await?;
     }
     Ok(bytes)
 }
@@ -120,6 +122,7 @@ async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
     // The log keeps a reserve of disk space. `all` includes the whole reserve, and `with_reserve` the part of it that
     // bodies may use.
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
+    // Free space counts only in whole segments, so freeing a few bodies may gain nothing.
     let gains_space = space_after.all > log.free_space().all;
     Ok(gains_space && space_after.with_reserve >= lacking_bytes)
 }

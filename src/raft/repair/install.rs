@@ -103,7 +103,8 @@ impl Installer {
             return Ok(Progress::Installed { vote: own_vote.into() });
         }
 
-        // If this node has applied everything that the Raft snapshot contains, it needs no transfer.
+        // If this node has applied everything that the Raft snapshot contains, it needs no transfer. An applied index
+        // of 0 proves nothing: an empty state has that index too, although it has not applied entry 0.
         let applied = parts.published.applied().0;
         if applied > 0 && begin.meta.last.index <= applied {
             let vote = follow(raft, begin.vote.into()).await?;
@@ -132,7 +133,7 @@ impl Installer {
         let parts = parts.clone();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let installed = install(&raft, &parts, from, begin, queue).await;
-            // Wake the task that frees dead bodies.
+            // If the disk was too full, wake the task that frees dead bodies, so that the next transfer gets further.
             if installed.as_ref().is_err_and(is_full) {
                 parts.disks.note_shortage();
             }
@@ -153,6 +154,7 @@ impl Installer {
                 let SnapshotItems { transfer, sequence } = messages::header(message).map_err(io_error)?;
                 (transfer, Some(sequence))
             }
+            // The header of `SNAPSHOT_END` and of `SNAPSHOT_PROGRESS` is just the number.
             _ => (messages::header(message).map_err(io_error)?, None),
         };
         let mut current = self.current.lock().await;
@@ -222,12 +224,15 @@ async fn install(
         parts.retention.hear(state.applied());
     }
     let report_remaining = |bytes| copying.note(bytes);
+    // Fetch the bodies from `first_unapplied` on. `dead` are those that a peer has reported as dead: their files were
+    // deleted or overwritten after the Raft snapshot, so these bodies may stay missing.
     let mut dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
     // The missing bodies of applied entries were not fetched. They count as dead, so that they do not fail the install.
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {
+        // Only applied entries matter here. These are committed, so each body that the log has is the right one.
         let missing = all_missing(&log, &state, first_needed, ALL_COMMITTED);
         dead.extend(missing.take_while(|index| *index < first_unapplied.0));
     });

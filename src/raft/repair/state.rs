@@ -97,6 +97,7 @@ impl Exports {
         let runtime = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || {
             let mut items = state.export().map(|item| snapshot::encode(&item)).peekable();
+            // If an item cannot be encoded, the transfer ends early. The receiver then refuses the incomplete state.
             while let Ok(body) = snapshot::next_items(&mut items)
                 && !body.is_empty()
             {
@@ -129,7 +130,7 @@ pub async fn fetch_snapshot(
                     return Ok(());
                 }
                 // No other peer can help if this disk is full. The operator must then learn that, and not of the
-                // damage.
+                // damage. `is_full` holds only for a storage error, so the fallback to `damage` is never used.
                 Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).duplicate()),
                 Err(e) => why = format!("node {node}: {e}"),
             }
@@ -167,8 +168,10 @@ async fn fetch_from(
     let log_end = own_log.last.map_or(after_committed, |last| last.index + 1);
     let maybe_uncommitted = after_committed..log_end;
     let ignore_progress = |_| ();
+    // The bodies of all entries are checked, from the first one on.
+    let from = LogIndex(0);
     // A body is dead if the peer has deleted its files in the meantime. Such a body may stay missing.
-    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), maybe_uncommitted, ignore_progress).await?;
+    let dead = fetcher.fetch_missing(&state, retention, from, maybe_uncommitted, ignore_progress).await?;
 
     let first_needed = retention.first_needed(&state);
     {
@@ -181,7 +184,8 @@ async fn fetch_from(
         .await?;
     }
 
-    // If the log lacks the Raft snapshot's last entry, it ends earlier or contradicts the snapshot.
+    // If the log lacks the Raft snapshot's last entry, it ends earlier or contradicts the snapshot. A purge up to an
+    // entry that the log lacks also removes the later entries, so that the log continues right after the snapshot.
     let log_continues_snapshot = log.entry_id(meta.last.index) == Some(meta.last);
     if !log_continues_snapshot {
         durable(|done| log.purge(meta.last, done)).await?;

@@ -28,6 +28,7 @@ impl Replica {
     /// The requests within the window, newest first, from the entry `last` backwards. Also returns the length of the
     /// window, which is less than [`WINDOW`] if the entries are purged or have too many bytes.
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
+        // The stamp of the last applied command, and when this node has applied it. Without one, there are no requests.
         let Some(newest) = self.parts.published.stamped() else { return (Vec::new(), WINDOW) };
         // The age of an entry is that of the newest stamp, plus the cluster time between the two stamps.
         let newest_age = newest.at.elapsed();
@@ -40,7 +41,7 @@ impl Replica {
             // The log returns one entry, whatever the limit of bytes.
             let mut entries = self.parts.log.entries(index, index + 1, 0, with_bodies).unwrap_or_default();
             let Some(entry) = entries.pop() else {
-                // The older entries were purged, so the window ends here.
+                // This entry was purged or cannot be read, so the window ends here.
                 return (requests, age);
             };
             // Raft's own entries contain no command.

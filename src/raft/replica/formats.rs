@@ -24,8 +24,8 @@ use std::time::Duration;
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// [`Replica::raise_format`] for [`Replica::propose`]. The two call each other, so one of the futures must be
-    /// boxed.
+    /// [`Replica::raise_format`] for [`Replica::propose`], which calls it before the first session of a new cluster.
+    /// Raising the format proposes an entry in turn, and in such a recursion one of the futures must be boxed.
     pub(super) fn raise_format_boxed(&self) -> BoxFuture<'_, Result<(), MemberError>> {
         Box::pin(self.raise_format())
     }
@@ -57,6 +57,7 @@ impl Replica {
     /// The newest format that a member reads. `None`: that is unknown, because the member does not respond, or its
     /// release refuses the question.
     async fn format_read_by(&self, node: NodeId, address: SocketAddr) -> Option<u32> {
+        // The request contains this node's own `FORMAT`, but the response does not depend on it.
         let error = match self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
             Ok((format, _)) => return Some(format),
             Err(error) => error,

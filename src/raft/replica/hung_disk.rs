@@ -12,12 +12,18 @@ use crate::storage::machine::Raft;
 use keelfs_net::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the disk is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
+/// A node counts as responding if its last response is at most so old.
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
 
 /// Watch this node's disk until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
     let mut has_warned = false;
     loop {
-        tokio::time::sleep(HUNG_TIME / 4).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         // A follower refuses heartbeats once its disk has hung for `HUNG_TIME`. Waiting twice as long here ensures that
         // a follower whose disk hangs as well is not chosen as the successor.
         let hangs = parts.syncs.stalled_time() > 2 * HUNG_TIME;
@@ -49,12 +55,12 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable_here = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();
-    let mut able = progress::responding(&metrics, HUNG_TIME / 4);
+    let mut able = progress::responding(&metrics, RESPONSE_AGE_MAX);
     able.retain(|node| *node != parts.own && parts.disks.has_space(*node));
     able.retain(|node| progress::matched(&metrics, *node).is_some_and(|durable| durable > durable_here));
     let is_able = |node| able.contains(&node);
     if !parts.voters().have_majority(is_able) {
         return None;
     }
-    parts.successor(HUNG_TIME / 4, is_able)
+    parts.successor(RESPONSE_AGE_MAX, is_able)
 }

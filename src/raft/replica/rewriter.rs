@@ -119,7 +119,7 @@ struct Rewriter<'a> {
     /// The mode is [`Rewriting::Always`].
     is_eager: bool,
     tracker: FragmentationTracker,
-    /// The indexes at the last scan. If they are unchanged, another scan would find nothing new.
+    /// The indexes at the last scan. If they and the free space are unchanged, another scan would find nothing new.
     scanned: ScannedAt,
     /// The earliest time for the next scan.
     next_scan: Instant,
@@ -196,7 +196,8 @@ impl Rewriter<'_> {
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
 
-            // Rewrite windows until the next scan is due. If they are done before that, no work is left.
+            // Rewrite windows until the next scan is due, but allow at least `INTERVAL` for that. If the windows are
+            // done earlier, no work is left.
             let end = self.next_scan.max(Instant::now() + INTERVAL);
             self.rewrite_windows(end).await?;
             let has_finished_early = Instant::now() < end;
@@ -243,6 +244,8 @@ impl Rewriter<'_> {
     fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
+        // While a disk is nearly full, scans go on even without new entries: space may have been freed, or the next
+        // evacuation may have become due.
         let is_unchanged = current == self.scanned && self.has_space;
         if began < self.next_scan || is_unchanged {
             return Vec::new();
@@ -313,6 +316,8 @@ impl Rewriter<'_> {
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.tracker.due(gain_min) {
+            // `has_space` is about the fullest data node at the last scan. `writable_bytes` is what a majority can
+            // still store now.
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
@@ -343,7 +348,9 @@ impl Rewriter<'_> {
 
         let factor = self.pause_factor(bytes, pace);
         if factor > 0 {
-            sleep(factor * began.elapsed().min(IDLE_TIME)).await;
+            // A rewrite may have stalled for any length of time. So only a limited time counts for the pause.
+            let counted_time = began.elapsed().min(IDLE_TIME);
+            sleep(factor * counted_time).await;
         }
         Ok(())
     }
@@ -355,7 +362,9 @@ impl Rewriter<'_> {
         let applied = self.replica.state().applied();
         let previous = std::mem::replace(&mut self.last_rewrite, applied);
         // What the log has gained between the two rewrites, apart from this rewrite, was written by clients.
-        let bytes_of_clients = log.bytes_since(previous.0).saturating_sub(log.bytes_since(applied.0) + bytes);
+        let since_previous = log.bytes_since(previous.0);
+        let since_applied = log.bytes_since(applied.0);
+        let bytes_of_clients = since_previous.saturating_sub(since_applied + bytes);
         self.credit_bytes = CREDIT_BYTES_MAX.min(self.credit_bytes + bytes_of_clients);
         if is_busy && self.credit_bytes >= bytes {
             self.credit_bytes -= bytes;

@@ -25,6 +25,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // The time between the campaigns of two voters. It is enough for an election, and for the voter leases of the
     // others to end.
     let turn = timing.heartbeat / 2;
+    // `election_max` is both the longest election timeout and the length of the voter lease.
     let voter_lease = timing.election_max;
     parts.admission.admitted().await;
     // This loop polls, so that the leader's messages need not wake it. It never sleeps much longer than a voter lease,

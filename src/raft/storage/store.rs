@@ -48,7 +48,8 @@ const APPEND_COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The most bytes of commands that are read at once for apply. Bodies are not read.
 const APPLY_BYTES: usize = 1 << 20;
 
-// The header must hold those commands, one command of the largest size, and 64 bytes for each entry.
+// The header must hold those commands, one command of the largest size, and 64 bytes for the id and the lengths of each
+// entry.
 const _: () = assert!(
     APPEND_COMMAND_BYTES_MAX + keelfs_base::limits::COMMAND_BYTES_MAX + (APPEND_ENTRIES_MAX as usize) * 64
         < keelfs_base::limits::FRAME_HEADER_BYTES_MAX
@@ -175,6 +176,7 @@ impl RaftLogReader<Types> for Store {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        // Only the end is cut to what the log contains. If `start` is purged, the read must not begin at a later entry.
         let end = self.part_in_log(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
         let mut entries = self.read(start..end, APPEND_BYTES_MAX, Bodies::Read).await?;
         entries.truncate(sendable(&entries));
@@ -261,8 +263,8 @@ impl RaftLogStorage<Types> for Store {
         Ok(())
     }
 
-    /// At a start, openraft replays the entries up to the one that this returns, and fails if one is missing. So the
-    /// log returns at most its last durable entry.
+    /// At a start, openraft replays the entries up to the one that this returns, and fails if one is missing. That is
+    /// why [`keelfs_log::Log::committed`] never returns an entry that is not durable yet.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.parts.log.committed().map(log_id))
     }
