@@ -29,6 +29,7 @@ impl Barrier {
     pub fn note(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
+            // Commands are stamped concurrently, so an earlier barrier may be noted after a later one.
             *last = last.max(Some(LastBarrier { term, time }));
         }
     }
@@ -37,8 +38,9 @@ impl Barrier {
     /// `applied` is the cluster time of the leader's state, which must contain all entries of earlier terms.
     pub fn admits(&self, term: u64, applied: ClusterTime, heard: ClusterTime) -> bool {
         let mut last = self.0.lock();
-        // This node does not know which barriers earlier leaders have set. So the first call in a term sets a barrier
-        // at `applied`, which is not earlier than any of theirs.
+        // This node does not know which barriers earlier leaders have set. But each of those is the stamp of an entry,
+        // and `applied` is not earlier than any stamp in the state. So the first call in a term replaces the barrier of
+        // an earlier term with one at `applied`.
         last.take_if(|barrier| barrier.term < term);
         let barrier = last.get_or_insert(LastBarrier { term, time: applied });
 

@@ -41,7 +41,8 @@ struct KeptEvents {
     events: VecDeque<(SessionId, Event)>,
     /// The total size of `events`.
     bytes: usize,
-    /// The events of all entries in `oldest + 1..=through` are here.
+    /// The history is complete for the entries after `oldest`, up to and including `through`. So `oldest` is the lowest
+    /// index after which a watcher may ask. The events of that entry itself may be dropped already.
     oldest: LogIndex,
     through: LogIndex,
     /// One channel for each path on which requests wait, so that an event wakes only the requests that it concerns. To
@@ -121,12 +122,14 @@ impl History {
                 // That must not fail this request. So skip the entries that are known not to concern it: those before
                 // the event that has woken it, or all entries if the wait has timed out.
                 if let Some(wakeup) = &waiter.wakeup {
+                    // Waking closes the channel, and `has_changed` fails on a closed channel.
                     let was_woken = wakeup.has_changed().is_err();
                     let irrelevant_through = if was_woken { LogIndex(*wakeup.borrow()) } else { kept.through };
                     after = after.max(irrelevant_through);
                 }
 
                 let found = kept.read(top, after, except)?;
+                // `read` stops before the end of the history only if the answer is full.
                 let is_answer_full = found.through < kept.through;
                 if !found.events.is_empty() || is_answer_full || Instant::now() >= until {
                     return Ok(found);
@@ -164,6 +167,7 @@ impl KeptEvents {
             let is_known_to_watcher = *session == except && except != NO_SESSION;
             if !is_known_to_watcher {
                 let before = events.len();
+                // This appends the event as a watcher of `top` sees it, or nothing if it does not concern that watcher.
                 event.show_below(top, &mut events);
                 bytes += events[before..].iter().map(Event::bytes).sum::<usize>();
             }
@@ -185,7 +189,8 @@ impl KeptEvents {
                 self.wake_path(&path[..end], event);
             }
             // The watchers below the path, if a whole subtree moves. Waking a path removes it from `waiting`, so each
-            // round finds the next one.
+            // round finds the next one. The test of the prefix also wakes `/ab` when `/a` moves. Such a request finds
+            // no event, and waits again.
             while event.moves_subtree()
                 && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)

@@ -18,8 +18,8 @@ const CORE_QUEUE_MAX: u64 = 8192;
 /// 2. It then waits for a random time between `election_min` and `election_max`. If the follower knows that the
 ///    leader's process has ended, it skips this second wait (`replica::succession`).
 ///
-/// With the defaults, the two waits take 1.4 to 1.8 s together, and the first of four followers starts after about
-/// 1.5 s.
+/// With the defaults, the two waits take 1.4 to 1.8 s together. Each follower draws its own random time, so with four
+/// followers, the earliest election starts after about 1.5 s.
 ///
 /// A slow disk does not delay heartbeats: a follower registers a heartbeat before it writes, and a leader sends
 /// heartbeats while it writes.
@@ -71,6 +71,7 @@ pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         heartbeat_interval: timing.heartbeat.as_millis() as u64,
         election_timeout_min: timing.election_min.as_millis() as u64,
         election_timeout_max: timing.election_max.as_millis() as u64,
+        // A node first asks whether it could win an election, so a node that is cut off does not raise the term.
         enable_pre_vote: Some(true),
         // Elections are enabled later, when the other members have admitted this process (`members::admission`).
         enable_elect: false,
@@ -80,6 +81,7 @@ pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         allow_log_reversion: Some(false),
         // `storage::housekeeping` triggers all Raft snapshots and purges, so openraft must begin none by itself.
         snapshot_policy: SnapshotPolicy::Never,
+        // openraft would purge the entries that a Raft snapshot covers, except for so many. This value keeps them all.
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(CORE_QUEUE_MAX),
         ..Config::default()

@@ -41,12 +41,15 @@ impl Views {
     /// there are too many views.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
-        // The task that frees bodies first reads the newest state and then the views, and spares what any of them
-        // refers to. Reading the state under the lock prevents a race with that task. Either the task finds this view,
-        // or it has read its state before this line does, and a body that was unused in that older state is unused in
-        // the view too.
+        // The task that frees bodies first reads the newest state, then takes the lock to read the views, and spares
+        // the bodies to which any of these states refers. To prevent a race with that task, the state is read under the
+        // lock here. There are then two cases:
+        // * The task gets the lock after this function, and finds the new view.
+        // * The task had the lock before, so its state is not newer than the view. A body that was dead in the task's
+        //   state is dead in the view too.
         let state = self.published.state();
         let at = state.applied();
+        // A client that shares an existing view adds none, so the limit does not apply to that client.
         let is_full = kept.len() >= VIEWS_MAX;
         if is_full && !kept.contains_key(&at) {
             return None;

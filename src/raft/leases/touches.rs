@@ -29,8 +29,9 @@ const PREVIEW_ENTRIES_MAX: usize = 256;
 pub struct Touches {
     /// The last entry in this node's log.
     pub received: Option<EntryId>,
-    /// From this entry on, all entries in the log are of the same term. Exact only for a leader, who begins its term
-    /// with an entry.
+    /// The index at which the term of the received entries last changed. A leader begins its term by appending an
+    /// entry, so there this is exactly the first entry of its term. On other nodes the index may be inexact, because a
+    /// restart resets it, and a truncation does not correct it.
     pub term_began: u64,
     /// The entries that are not examined yet, because the first of them depends on the state before it. The others wait
     /// behind it, because entries are heard in order.
@@ -201,6 +202,7 @@ impl Touches {
         let is_applied = |pending: &mut ExaminedEntry| pending.entry.id.index <= applied;
         while let Some(ExaminedEntry { entry, objects }) = self.pending.pop_front_if(is_applied) {
             for object in objects {
+                // If a later pending entry touches the object too, the map has that entry's index, which must stay.
                 if self.last_touching.get(&object) == Some(&entry.id.index) {
                     self.last_touching.remove(&object);
                 }
@@ -263,6 +265,7 @@ impl ReceivedEntry {
         // The command alone does not tell what it touches. Only the state directly before the entry does.
         let applied = state.applied().0;
         if applied + 1 == index {
+            // The sender cannot know these objects, and must be told like any other client. So no request is named.
             Some(Touched { index, objects: state.touched_up_to(request, OBJECTS_MAX), request: None })
         } else if applied < index {
             None

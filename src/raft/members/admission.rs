@@ -70,7 +70,7 @@ struct Process {
 #[derive(Default)]
 pub struct AdmissionControl {
     pub metrics: SharedMetrics,
-    /// Empty until the state is loaded. Until then every process is admitted.
+    /// Empty until the state is loaded. Until then there are no records to check, so every process is admitted.
     pub published: OnceLock<Arc<Published>>,
     /// Each node's latest process that has passed [`AdmissionControl::check_log_end`], and when it first connected.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
@@ -156,6 +156,7 @@ impl AdmissionControl {
     /// result is right even if this node no longer leads, and does not know that yet.
     fn acknowledged_by(&self, node: NodeId) -> u64 {
         let metrics = self.metrics.now();
+        // A leader's metrics also list its own progress, which is not an acknowledgement of another node.
         if node == metrics.id {
             return 0;
         }
@@ -206,14 +207,15 @@ impl AdmissionControl {
 
     /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
     pub async fn keep_introducing(&self, peers: &Peers, own: NodeId) -> Infallible {
-        let mut last = own;
+        let mut last_called = own;
         loop {
             tokio::time::sleep(CALL_EVERY).await;
             let nodes = self.nodes(peers);
-            let mut round_robin = nodes.range(last + 1..).chain(&nodes);
+            // The nodes with higher ids come first, and then all nodes from the lowest id on.
+            let mut round_robin = nodes.range(last_called + 1..).chain(&nodes);
             let next = round_robin.find(|(node, _)| **node != own);
             let Some((&node, &address)) = next else { continue };
-            last = node;
+            last_called = node;
             self.introduce(peers, node, address).await;
         }
     }
@@ -254,7 +256,8 @@ impl AdmissionControl {
         if received.log_id() > own.log_id() { received.clone() } else { own }
     }
 
-    /// The addresses of all nodes, as far as they are known.
+    /// The addresses of the members of the newest known membership. Before any membership is known, the addresses of
+    /// the configured nodes.
     pub(crate) fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
         let newest = self.newest_membership();
         if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
@@ -290,9 +293,9 @@ struct KnownVoters {
 fn is_admitted(known: &[KnownVoters], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
     let is_newest = |entry: Option<LogId>| known.iter().all(|other| other.entry <= entry);
     known.iter().any(|KnownVoters { entry, voters }| {
-        let votes_alone = voters.have_majority(|node| node == own);
-        let counts = !votes_alone || (waited >= LISTEN_TIME && is_newest(*entry));
-        counts && voters.have_majority(|node| admitted_by.contains(&node))
+        let is_only_voter = voters.have_majority(|node| node == own);
+        let membership_counts = if is_only_voter { waited >= LISTEN_TIME && is_newest(*entry) } else { true };
+        membership_counts && voters.have_majority(|node| admitted_by.contains(&node))
     })
 }
 

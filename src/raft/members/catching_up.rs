@@ -13,13 +13,14 @@ use std::time::Instant;
 
 /// A member begins to count as catching up when it lacks so many bytes of committed entries.
 pub const BEHIND_BYTES: u64 = 16 << 20;
-/// A member has caught up when it lacks fewer bytes than this.
+/// A member has caught up when it lacks fewer bytes than this. Between this limit and [`BEHIND_BYTES`], a member that
+/// was catching up still counts as such, and another member does not begin to.
 pub const CLOSE_BYTES: u64 = 4 << 20;
 
 /// The progress of one member that is catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CatchUp {
-    /// The most that the member has lacked.
+    /// The most bytes that the member has lacked since it began to catch up.
     pub total_bytes: u64,
     pub remaining_bytes: u64,
     /// An estimate from the average speed since the member lacked `total_bytes`. `None`: it has made no progress yet.
@@ -36,7 +37,7 @@ pub struct CatchingUp {
 struct Backlog {
     /// When the member lacked `total`.
     since: Instant,
-    /// The most that the member has lacked.
+    /// The highest value that `remaining` has had.
     total: u64,
     remaining: u64,
 }

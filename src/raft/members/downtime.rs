@@ -12,8 +12,9 @@
 //! A record is valid for one term only. Within a term, cluster time passes like real time, but between two terms it may
 //! have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. A record from term 4 then gives a
 //! time that is 2 s ahead, and the deadlines that were set in term 5 would pass 2 s early. So the leader names the term
-//! of the last stamp that it has applied, and only nodes that have seen a stamp of that term answer. Cost: records are
-//! written once a second, so if all nodes stop within a second after an election, the downtime is not counted.
+//! of the last stamp that it has applied, and only nodes whose record is of that term answer. Cost: records are written
+//! once a second. If all nodes stop within a second after an election, no node may have a record of the new term yet.
+//! Then nobody answers, and the downtime is not counted.
 //!
 //! Nodes of an older release refuse the question, which counts as no answer.
 
@@ -148,6 +149,7 @@ impl Downtime {
         let record = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
         let clock_offset = wall.saturating_sub(self.started.elapsed());
 
+        // Before the first write of this process, there is nothing to compare with, so all three conditions hold.
         let mut saved = self.saved.lock();
         let was_clock_set = saved.is_none_or(|saved| saved.clock_offset.abs_diff(clock_offset) >= JUMP);
         let is_first_of_term = saved.is_none_or(|saved| saved.record.term != term);

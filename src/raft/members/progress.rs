@@ -42,6 +42,7 @@ pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
 pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
     let Some(matched_by_node) = &metrics.replication else { return BTreeMap::new() };
     let others = matched_by_node.iter().filter(|(node, _)| **node != metrics.id);
+    // `bytes_since` counts to the end of the log, so the bytes of the entries that are not applied are subtracted.
     let applied_bytes_after = |index| log.bytes_since(index).saturating_sub(log.bytes_since(applied.0));
     others.map(|(node, matched)| (*node, applied_bytes_after(matched.map_or(0, |id| id.index)))).collect()
 }

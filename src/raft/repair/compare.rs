@@ -75,7 +75,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, last_result: Arc<Mutex<Compariso
 async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex) -> Option<String> {
     let Parts { own: node, peers, published, .. } = parts;
     // Only the hashes of the latest entries are kept. Without its own hash, the node waits for the next comparison.
-    let own = published.hash_at(index)?;
+    let own_hash = published.hash_at(index)?;
     let voters = parts.voters();
 
     // A voter is left out if it does not respond, or does not know its hash at this index.
@@ -85,13 +85,14 @@ async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex
         Some((peer, hash?))
     });
     let mut hashes: BTreeMap<NodeId, u128> = join_all(asked).await.into_iter().flatten().collect();
+    // Only the hashes of voters count. A learner is checked against them, but adds none.
     if voters.all().contains(node) {
-        hashes.insert(*node, own);
+        hashes.insert(*node, own_hash);
     }
 
-    let (agree, differ) = hashes.keys().copied().partition(|voter| hashes[voter] == own);
+    let (agree, differ) = hashes.keys().copied().partition(|voter| hashes[voter] == own_hash);
     *last_result.lock() = Comparison { index: index.0, agree, differ };
-    match decide(own, &hashes, &voters) {
+    match decide(own_hash, &hashes, &voters) {
         Verdict::Continue => None,
         Verdict::Undecided => {
             tracing::error!(
@@ -105,7 +106,8 @@ async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex
             "the state of node {node} after entry {} ({own:032x}) differs from that of a majority ({}): it has diverged and \
              serves nothing more",
             index.0,
-            listed(&hashes.into_iter().filter(|(_, hash)| *hash == other).collect())
+            listed(&hashes.into_iter().filter(|(_, hash)| *hash == other).collect()),
+            own = own_hash
         )),
     }
 }

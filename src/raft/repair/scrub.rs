@@ -83,7 +83,7 @@ pub struct ScrubHandle {
     /// The counts and findings of the current or last pass.
     status: Arc<Mutex<ScrubStatus>>,
     /// The known damage, of at most [`FINDINGS_MAX`] bodies. A restart or a new pass clears `status`, and the pass may
-    /// take days to reach these bodies again. They are reported from here meanwhile.
+    /// take days to reach these bodies again. Meanwhile, their damage is reported from this map.
     known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
     /// The entries that `status` counts as damaged and not repaired.
     unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
@@ -110,8 +110,9 @@ impl ScrubHandle {
             }
         }
 
-        // One damaged body can be in several of these counts, so their sum would be too high.
-        // `mended` means repaired.
+        // `damaged` counts both the repaired (`mended`) and the unrepaired parts. Raise it, so that it includes the
+        // damage that the pass has not counted. One body can be lost, listed and known at once, so the sum of these
+        // three counts would be too high, and the largest is used.
         let listed = status.findings.iter().filter(|finding| !finding.mended).count();
         let unrepaired = lost.count.max(listed as u64).max(known.len() as u64);
         status.damaged = status.damaged.max(status.mended + unrepaired);
@@ -165,7 +166,8 @@ impl ScrubHandle {
             return;
         }
         let Some(finding) = finding_of(parts, index).await else { return };
-        // The files may have been deleted during the check, and the body freed. That is no damage.
+        // The files may have been deleted during the check, and the body freed. That is no damage. So report only a
+        // body that is still needed, and still stored.
         if parts.needs_body(index) && parts.log.has_body(index.0) {
             tracing::warn!("a read has found: {}; files {:?}", finding.what, finding.files);
             self.add_known(parts, index, finding).await;
@@ -255,8 +257,9 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
         let pass_when_due = async {
             tokio::time::sleep_until(next_daily_pass.into()).await;
             next_daily_pass = Instant::now() + PASS_EVERY;
-            let from = *progress.lock();
-            Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(from).await;
+            // If the previous daily pass was interrupted, this one continues from there.
+            let saved_progress = *progress.lock();
+            Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(saved_progress).await;
         };
         // A request cancels a daily pass that is in progress.
         tokio::select! {
@@ -357,6 +360,7 @@ impl Pass<'_> {
     async fn is_intact(&self, index: u64) -> bool {
         let log = self.parts.log.clone();
         let verified = blocking(move || log.verify(index).map_err(io_error)).await;
+        // `verify` also succeeds if nothing is stored for the entry.
         verified.is_ok() && self.parts.log.next_stored(index) == Some(index)
     }
 
@@ -365,7 +369,7 @@ impl Pass<'_> {
     async fn purge_to(&self, index: u64, damage: &StorageError) -> bool {
         let deadline = Instant::now() + SNAPSHOT_TIME;
         let is_purged = || self.parts.log.state().last_purged.is_some_and(|purged| purged.index >= index);
-        // A Raft snapshot covers only applied entries.
+        // A Raft snapshot covers only applied entries, so this function cannot purge a later entry.
         if is_purged() || self.parts.published.applied().0 < index {
             return is_purged();
         }
@@ -405,7 +409,8 @@ impl Pass<'_> {
     /// Verify the stored entries and bodies from the index `first` on.
     async fn check_records(&self, first: u64) {
         let log = &self.parts.log;
-        // The end is fixed now, because the log may grow faster than a pass reads.
+        // The end is fixed now, because the log may grow faster than a pass reads. If the log has no last entry, no
+        // limit is set, and whatever is stored is verified.
         let last = log.state().last.map_or(u64::MAX, |id| id.index);
         let mut next = log.next_stored(first);
         let mut ahead = ReadAhead::default();
@@ -502,6 +507,7 @@ impl Pass<'_> {
         if repaired {
             self.shared.known.lock().remove(&LogIndex(index));
         } else if self.parts.needs_body(LogIndex(index)) {
+            // The known damage lists only bodies that files need. `is_needed` above also accepts every unpurged entry.
             self.shared.add_known(self.parts, LogIndex(index), finding.clone()).await;
         }
 

@@ -40,11 +40,12 @@ impl ScrubProgress {
     }
 }
 
-/// The first entries whose bodies are known to be damaged.
+/// The indexes of the damaged bodies that [`save_damage`] has saved.
 pub async fn load_damage(log: &Log) -> Vec<LogIndex> {
     load(log, DAMAGE_FILE).await
 }
 
+/// Save the indexes of the bodies that are known to be damaged. Only the first [`DAMAGED_ENTRIES_MAX`] are kept.
 pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
     entries.truncate(DAMAGED_ENTRIES_MAX);
     save(log, DAMAGE_FILE, entries).await;

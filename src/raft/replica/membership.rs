@@ -44,7 +44,8 @@ impl Replica {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
-                // `place` is the node's address, and `becomes` the role that it gets when it has caught up.
+                // `address` and `place` both say where the node listens, but only `place` may be a host name. `becomes`
+                // is the role that the node gets when it has caught up.
                 MemberChange::Add { address, name, becomes } => {
                     self.add(&view, address.into(), name, becomes, None).await
                 }
@@ -92,7 +93,8 @@ impl Replica {
         let member = Member { address: address.to_string(), name, becomes };
 
         // Allocating the id has taken an entry, and the membership may have changed meanwhile. So check again, with a
-        // new view. If another change is in progress, wait for it, because a refusal would waste the id.
+        // new view. That view need not wait for fresh responses, because `may_add` does not ask who is alive.
+        // If another change is in progress, wait for it, because a refusal would waste the id.
         let until = Instant::now() + OTHER_CHANGE_TIME;
         loop {
             let view = self.view(self.silence_max);
@@ -223,7 +225,9 @@ impl Replica {
             return Err(self.not_leader(Some(leader)).into());
         }
         let voters = view.voters.all();
-        if voters.contains(&node) {
+        // `may_remove` accepts only voters or only learners, so one node tells which they are.
+        let are_voters_leaving = voters.contains(&node);
+        if are_voters_leaving {
             self.change_voters(view, &voters - &leaving).await?;
         } else {
             self.change(view, ChangeMembers::RemoveNodes(leaving)).await?;
@@ -239,9 +243,11 @@ impl Replica {
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
     ///
-    /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). A new node
-    /// would then count as a voter before the new majority has the log, and a removal that others have seen could be
-    /// undone. So this function appends the joint membership itself.
+    /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). But a
+    /// membership takes effect as soon as its entry is appended, when a later leader may still discard the entry. A new
+    /// node would then count as a voter before the new majority has the log, and a removal that others have seen could
+    /// be undone. So this function appends the joint membership itself. The new voters then stand alone only after
+    /// majorities of both sets have committed that entry.
     async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
         // Witnesses have freed the bodies up to the horizon, so a majority of the new voters must be data nodes that
         // have those bodies. The lock keeps the horizon from rising until the change is complete.
@@ -255,12 +261,14 @@ impl Replica {
         let fresh_view = self.fresh_view_when(|view| must_have_working_majority(view).is_ok()).await?;
         must_have_working_majority(&fresh_view)?;
 
+        // The fresh view has only told who works. The change is built on the membership that the caller has checked.
         let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
         let raft = self.raft.clone();
         let checked = view.entry;
         // A task of its own appends both entries, even if the caller is cancelled.
         let task = tokio::spawn(async move {
             let _horizon_lock = horizon_lock;
+            // openraft puts the membership into the given payload, which is blank because the entry has no command.
             let first = raft.append_membership(joint, Payload::Blank, follows(checked)).await?;
             raft.change_membership_if(end_joint_consensus(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
         });
@@ -284,6 +292,7 @@ impl Replica {
     /// view anyway.
     async fn fresh_view_when(&self, suffices: impl Fn(&MembershipView) -> bool) -> Result<MembershipView, TryError> {
         let begun = Instant::now();
+        // A member that is down never responds, so the wait is limited. This is the longest election timeout.
         let patience = self.silence_max / 2;
         loop {
             self.leading()?;

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 
 /// How long the voters may take to respond.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
-/// How long the remaining voters may take after a majority has responded. With them, a majority may confirm a later
-/// time.
+/// How long the remaining voters may take after a majority has responded. Their responses are worth a short wait,
+/// because they may form another majority that confirms a later time.
 const MORE_TIME: Duration = Duration::from_millis(200);
 
 impl Replica {
@@ -39,10 +39,13 @@ impl Replica {
         }
         self.wait_for_own_entry(leader).await?;
         let confirmed = match self.parts.published.stamped() {
+            // There was only a failover, so there is no downtime to ask for.
             Some(last) if self.parts.downtime.has_just_seen(last.term) => None,
             Some(last) => self.time_of_majority(last.term).await,
+            // No entry has a stamp yet.
             None => None,
         };
+        // The term begins at the time of the last stamp, unless a majority has confirmed a later time.
         let applied = self.parts.published.state().cluster_time();
         let time = confirmed.map_or(applied, |confirmed| confirmed.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);

@@ -11,10 +11,11 @@
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
-//! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. A restarted node
-//! begins at its snapshot. If it then [installs](crate::repair::install) a leader's snapshot, it fetches the bodies of
-//! the entries that it has not applied, because its own copies may be uncommitted. If the leader is a witness that has
-//! freed these bodies, that would fail.
+//! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. After a restart, a
+//! node has applied only the entries up to its snapshot. If it then [installs](crate::repair::install) a leader's
+//! snapshot, it fetches the bodies of all later entries, because it cannot know that its own copies are committed. If
+//! those entries had counted as covered, the leader could be a witness that has freed their bodies, and the fetch would
+//! fail.
 //!
 //! A witness must be able to lead: after the loss of one data node, the witness may have entries that the other one
 //! lacks.
@@ -117,7 +118,8 @@ impl Replica {
         if !view.committed {
             return Ok(());
         }
-        // Every node covers index 0, so none begins a snapshot for this question.
+        // A node begins a new snapshot if it does not cover the index in the question. Index 0 only asks for the
+        // existing snapshots, because every node covers it.
         let snapshots = self.newer_snapshots(view, LogIndex(0)).await;
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
@@ -187,6 +189,7 @@ impl Replica {
         let log = self.parts.log.clone();
         let newest = blocking(move || snapshot::newest(&log)).await?;
         let covered = LogIndex(newest.map_or(0, |meta| meta.last.index));
+        // A snapshot contains only applied entries, so a new one is of use only once `wanted` is applied.
         if covered < wanted && wanted <= self.parts.published.applied() {
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;
@@ -230,11 +233,14 @@ impl Replica {
             if !self.is_witness() {
                 continue;
             }
+            // The transfer needs votes, and a voter gives none for a moment after its restart.
             self.wait_for_restarted_voters().await;
-            let view = self.view(self.silence_max / 2);
+            // It is not enough that the successor does not count as dead yet: it must have responded more recently.
+            let responded_within = self.silence_max / 2;
+            let view = self.view(responded_within);
             let is_able =
                 |node| !view.witnesses.contains(&node) && view.has_caught_up(node) && self.parts.disks.has_space(node);
-            if let Some(successor) = self.parts.successor(self.silence_max / 2, is_able) {
+            if let Some(successor) = self.parts.successor(responded_within, is_able) {
                 tracing::info!("this leader is a witness: transferring leadership to node {successor}");
                 // Fails only if Raft has stopped.
                 let _ = self.transfer_leader(successor).await;

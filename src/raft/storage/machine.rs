@@ -77,7 +77,8 @@ impl Machine {
             EntryPayload::Normal(proposal) => {
                 let Stamped { cluster, wall, request } = &*proposal.stamped;
                 let stamp = Stamp { index, cluster: *cluster, wall: *wall };
-                // This command may delete a snapshot of the tree. Freeing its memory takes too long for this thread.
+                // This command may delete a snapshot of the tree, and freeing that snapshot's memory would take too
+                // long for this thread. A clone of the state shares the memory, and so keeps it from being freed here.
                 if matches!(request.command, Command::Snapshot(_)) {
                     tokio::spawn(free_later(self.state.clone()));
                 }
@@ -223,8 +224,8 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let mut batch = batch.into_iter().collect::<io::Result<Batch>>()?;
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
-                // Wait until all holders of leases have heard at least the first entry. `upto` is the last that they
-                // have.
+                // Wait until all holders of leases have heard at least the first entry. `upto` is the last entry of the
+                // batch that all of them have heard.
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
                 self.apply_up_to(&mut batch, upto)?;
             }
@@ -248,6 +249,8 @@ impl RaftStateMachine<Types> for Machine {
     /// of the new state would get their bodies instead of the committed ones.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let (state, space) = match data {
+            // At its start, openraft installs the snapshot on disk if that is newer than the state. No bodies were
+            // fetched for it, so there is no lock that keeps them from being freed.
             SnapshotData::OnDisk(source) => {
                 let log = self.parts.log.clone();
                 (blocking(move || snapshot::adopt(&source, &log)).await?, None)
@@ -261,6 +264,7 @@ impl RaftStateMachine<Types> for Machine {
         let before = self.state.applied().0;
         self.parts.published.publish(&state, &[(state.applied(), state.hash())]);
         self.parts.published.history.restart(state.applied());
+        // Tell the leases that the state was replaced, so that no client keeps an answer that the new state outdates.
         if let Some(last) = &meta.last_log_id {
             self.parts.leases.replace(entry_id(*last));
         }

@@ -32,8 +32,9 @@ pub enum SnapshotData {
 /// A peer's snapshot that is ready to be installed.
 pub struct Received {
     pub state: State,
-    /// The indexes of the bodies that this node may lack although `state` refers to them, mostly because their files
-    /// are deleted in a later state. The node has all other bodies that it needs.
+    /// The indexes of the bodies that this node may lack although `state` refers to them. Most are dead: their files
+    /// were deleted after the snapshot was made. The others belong to entries that this node has applied, and an
+    /// install never fetches such bodies ([`crate::repair::install`]). The node has all other bodies that it needs.
     pub dead: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
@@ -115,6 +116,8 @@ pub fn load(log: &Log) -> io::Result<Option<(StoredMeta, State)>> {
 }
 
 /// Load the state of the newest snapshot of `source`. Unless `log` has that snapshot already, write it there too.
+///
+/// On a node, the two are the same log. They differ in openraft's tests, which pass a snapshot between two stores.
 pub fn adopt(source: &Log, log: &Log) -> io::Result<State> {
     let (meta, state) = load(source)?.ok_or_else(|| io::Error::other("the snapshot is gone"))?;
     if newest(log)?.is_none_or(|own| own.last != meta.last) {
@@ -146,6 +149,7 @@ pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, Storag
             return Err(io_error(error));
         }
     }
+    // If an item is left although the message is still empty, that item is too large for any message.
     match items.peek() {
         Some(Ok(item)) if body.is_empty() => {
             Err(io::Error::other(format!("a snapshot item of {} bytes fits no frame", item.len())))

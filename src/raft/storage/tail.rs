@@ -62,6 +62,7 @@ impl Tail {
 
 /// The size of an entry in bytes, for limits. It is never zero.
 pub fn weight(entry: &Entry) -> usize {
+    /// Counted for every entry in addition to its command and its body, so that an entry without them has a size too.
     const ENTRY_BYTES: usize = 64;
     let payload_bytes = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.command.len() + body_length(&proposal.body) as usize,

@@ -22,8 +22,9 @@ use tokio::time::timeout;
 
 /// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
 ///
-/// A follower responds only after its disk has synced. But no change is visible before each follower with a lease has
-/// heard of it, so a slow disk must not stop further requests from being sent.
+/// The limit is so high because of slow disks. No change is visible before each follower with a lease has heard of it,
+/// and for that, the follower must have received the entry. But a follower responds to a request only after its disk
+/// has synced. With a low limit, a slow disk would stop further requests, and so delay all changes.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
@@ -68,7 +69,7 @@ struct Pacer<S> {
     /// The last index of this node's log.
     appended: watch::Receiver<u64>,
     in_flight: watch::Receiver<InFlight>,
-    /// The previous request, if it had entries.
+    /// The previous request, if it had entries. Only then does the next request wait for further entries.
     previous: Option<LastRequest>,
 }
 
@@ -130,6 +131,7 @@ where
 
     // `buffered` waits for many responses at once, and yields them in the order of their requests.
     let answers = started.map(async |(queued, bytes)| Ok((queued?.await?, bytes))).buffered(REQUESTS_MAX);
+    // A request that fails in the network is not subtracted from `in_flight`, because the stream ends with it.
     until_failure(answers.map_ok(move |(result, bytes)| {
         in_flight.send_modify(|in_flight| {
             in_flight.requests -= 1;

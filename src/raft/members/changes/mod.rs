@@ -6,9 +6,9 @@
 //! always have a common node. (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
 //!
 //! This module refuses unsafe changes before openraft is asked. For example, one of three voters is down, and the
-//! operator removes another one. openraft would begin that change, although the two remaining voters have no majority
-//! to finish it, and no other entry could be committed until the failed node is back. To prevent that, a member counts
-//! as alive only if it has responded since the change was requested.
+//! operator removes another one. openraft would begin that change, but finishing it needs both remaining voters, and
+//! one of them is down. No other entry could be committed either until the failed node is back. To prevent that, a
+//! member counts as alive only if it has responded since the change was requested.
 //!
 //! Witnesses add a second rule. They free old bodies, so the data nodes must remain a majority of the voters.
 //!
@@ -130,6 +130,7 @@ impl MembershipView {
             lacking_bytes,
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
+            // For a witness, `covered_by` is `None`, which is less than every `Some`.
             covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
             nodes,
         }
@@ -167,11 +168,14 @@ impl MembershipView {
     /// Check that a majority of these future voters is ready: neither full nor far behind.
     fn must_stay_ready(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let ready = voters.intersection(&self.ready).count();
+        if ready > voters.len() / 2 {
+            return Ok(());
+        }
         // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that
         // a majority of the future voters can store the change itself.
         let is_blocked_already = !self.voters.have_majority(|node| self.ready.contains(&node));
         let able_to_store_change = voters.iter().filter(|node| self.can_store_membership(**node)).count();
-        if ready > voters.len() / 2 || (is_blocked_already && able_to_store_change > voters.len() / 2) {
+        if is_blocked_already && able_to_store_change > voters.len() / 2 {
             return Ok(());
         }
         Err(MemberError::Refused(format!(
@@ -218,6 +222,7 @@ impl MembershipView {
     /// Check the addition of a witness with this target role. The data nodes must still outnumber the witnesses
     /// afterwards, or the new witness could never become a voter.
     pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
+        // A witness that replaces a witness changes neither number. Only in that case is the default kind a witness.
         let replaces_witness = self.default_kind(becomes) == NodeKind::Witness;
         if replaces_witness {
             return Ok(());
@@ -280,6 +285,7 @@ impl MembershipView {
             }
             TargetRole::Voter | TargetRole::Learner => None,
         };
+        // The new node may have the address of the member that it replaces.
         if let Some(node) = self.node_at(address, replaced) {
             return Err(format!("{address} is node {node}'s address: give the new node one of its own").into());
         }
@@ -364,6 +370,8 @@ impl MembershipView {
         let after = self.voters_with(node, instead);
         // Nobody sees the text of these refusals.
         let what = "this";
+        // `must_be_promotable` checks a majority of the voters with the learner added. `after` also lacks the member
+        // that the learner replaces, so its majority is checked too.
         let is_safe = self.must_be_promotable(node).is_ok()
             && self.must_have_working_majority(&after, what).is_ok()
             && self.must_keep_data(&after, what).is_ok();
@@ -374,9 +382,11 @@ impl MembershipView {
 /// Whether a member needs a Raft snapshot, or lacks many entries or many bytes.
 fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, u64>, node: NodeId) -> bool {
     let last = metrics.last_log_index.unwrap_or(0);
+    // A member of unknown progress counts as lacking all entries.
     let lag = lag(metrics, node).unwrap_or(last);
+    let last_on_member = last - lag;
     // The member lacks entries that this node has purged, and can no longer send.
-    let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last - lag);
+    let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last_on_member);
     let lacks_many_bytes = lacking_bytes.get(&node).is_some_and(|bytes| *bytes >= BEHIND_BYTES);
     needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes
 }
