@@ -1,9 +1,10 @@
 //! One node's replica of the file system. This is the only user of openraft.
 //!
 //! openraft decides what the Raft algorithm does. This crate gives it a log, a state machine and a network, and adds
-//! what Raft lacks: leases for reads, the admission of nodes, full disks, and the repair of damage. Other crates use a
-//! [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command and passes it to openraft. `storage`
-//! appends the entry, `transport` sends it to the followers, and `storage` applies it when it is committed.
+//! what Raft lacks: leases for reads, the admission of nodes, the handling of full disks, and the repair of damage.
+//! Other crates use a [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command and passes it to
+//! openraft. `storage` appends the entry, `transport` sends it to the followers, and `storage` applies it when it is
+//! committed.
 //!
 //! Each layer uses only itself and the layers with lower numbers.
 //!

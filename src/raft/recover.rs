@@ -83,6 +83,7 @@ impl LostData {
 fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
     // The directories that remain to be listed, each with its path.
     let mut directories = vec![(Vec::new(), Ino::ROOT)];
+    // This asks for the snapshots that contain the root, anywhere in the tree, which gives all snapshots.
     for snapshot in state.snapshots_with(Ino::ROOT, Ino::ROOT) {
         directories.push(([b"/.snapshots/", snapshot.name.as_bytes()].concat(), snapshot.directory.ino));
     }
@@ -132,7 +133,8 @@ fn final_state(log: &Log) -> io::Result<State> {
 /// Change the log, which ends with `last`, so that this node is the only member from its next start on. The node must
 /// have a new cluster id already.
 pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: EntryId) -> io::Result<()> {
-    // The new cluster begins in a term after all that this node knows, in which the node has voted for itself.
+    // The new cluster begins in a term after all that this node knows, in which the node has voted for itself. The vote
+    // is not committed, because the node has won no election yet.
     let voted = log.vote().map(|vote| decode_vote(&vote)).transpose().map_err(io_error)?;
     let term = voted.map_or(0, |vote| vote.term).max(last.term) + 1;
     let nodes = BTreeMap::from([(own, Member::at(address))]);
@@ -183,7 +185,8 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
 }
 
 /// Apply the whole log, store the result as a Raft snapshot with the membership `members`, and purge the log. The Raft
-/// snapshot ends with the entry `id`, whose index is raised if the state has applied that index already.
+/// snapshot ends with the entry `id`, or at a later index if the state has applied the index of `id` already. That can
+/// happen if the node has received a peer's Raft snapshot that reaches beyond the end of the log.
 async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
     let mut state = final_state(log)?;
     id.index = id.index.max(state.applied().0 + 1);

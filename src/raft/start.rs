@@ -141,6 +141,8 @@ async fn create_parts(
     // A voter that has heard from a leader votes for no other node for the time `voter_lease`, and the leader's leases
     // rely on that. A restarted voter has forgotten when it last heard from a leader, so it waits for all of that time.
     let voter_lease = timing.election_max;
+    // A node that follows a leader stores that leader's vote. So a node without a stored vote has never followed one,
+    // and need not wait.
     let has_voted = log.vote().is_some();
     let wait_before_voting = has_voted.then_some(voter_lease);
     let trust = Trust::new(voter_lease, wait_before_voting, metrics.clone());
@@ -219,7 +221,8 @@ fn spawn_tasks(
     spawn(raft, parts, hung_disk::run);
 }
 
-/// Get this process admitted, and then let it take part in elections.
+/// Get this process admitted, and then enable elections, which openraft's configuration has left off. Afterwards, keep
+/// introducing the process to the members, whose rejection tells it if its node was removed.
 async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let Parts { own, peers, admission, .. } = &*parts;
     let is_admitted = admission.be_admitted(peers, *own).await;
@@ -238,8 +241,8 @@ fn spawn<T: Future<Output: Send> + Send + 'static>(
     tokio::spawn(parts.stop.clone().run_until_cancelled_owned(task(raft.clone(), parts.clone())));
 }
 
-/// Load the newest Raft snapshot. If it is damaged, and the log no longer has the entries to rebuild the state, replace
-/// it with the state of a peer.
+/// Load the newest Raft snapshot. If it is damaged, and the log no longer has the entries to rebuild the state,
+/// [`snapshot::load`] fails with `Damaged`. The Raft snapshot is then replaced with the state of a peer.
 async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
     let load_from_disk = || {
         let log = log.clone();

@@ -74,7 +74,8 @@ pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
         _ => {
-            // Tell the detector of stalls that this thread no longer runs the node's tasks.
+            // Tell the detector of stalls that this thread no longer runs the node's tasks. The flag need not be
+            // restored here: the runtime sets it on each thread that wakes up to run tasks.
             keelfs_base::telemetry::stalls::set_runs_tasks(false);
             tokio::task::block_in_place(call)
         }

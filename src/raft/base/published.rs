@@ -67,7 +67,7 @@ impl Published {
         self.applied.subscribe()
     }
 
-    /// Whether anybody waits for a newer state.
+    /// Whether anybody waits for a newer state. Every holder of a receiver from [`Published::watch`] counts as waiting.
     pub fn is_awaited(&self) -> bool {
         self.applied.receiver_count() > 0
     }

@@ -51,9 +51,10 @@ impl Syncs {
 
     /// Note that saving a vote has taken `sync_time`.
     ///
-    /// An election takes three such syncs in a row. On slow disks, that may be longer than the election timeout. Each
-    /// timeout would then begin a new election, and end the previous one before it has a winner. So this node begins no
-    /// election for three times `sync_time`.
+    /// An election takes three such syncs in a row: the candidate saves its vote, the voters save theirs, and the
+    /// winner saves that it has won. On slow disks, that may be longer than the election timeout. Each timeout would
+    /// then begin a new election, and end the previous one before it has a winner. So this node begins no election for
+    /// three times `sync_time`, but for at most [`HUNG_TIME`].
     pub fn note_vote(&self, sync_time: Duration) {
         self.0.lock().election_end = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
     }

@@ -40,8 +40,10 @@ pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 pub type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub type AppendResult = openraft::raft::AppendResult<Types>;
+/// A receiver of openraft's metrics, which always has their newest value.
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
-/// The part of the metrics that changes only with the vote, the role, the membership, and a message of the leader.
+/// A receiver of only some of the metrics. They change with the vote, the role and the membership, and when a message
+/// of the leader arrives, but not with the progress of the log.
 pub type RoleMetrics =
     openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>;
 

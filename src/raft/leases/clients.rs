@@ -24,8 +24,8 @@ pub struct Touched {
     pub index: u64,
     /// The inodes and names that the entry touches. `None`: it may touch anything.
     pub objects: Option<Vec<Object>>,
-    /// The request in the entry, if its sender knows `objects` without being told. That is so if they follow from the
-    /// command alone, and do not depend on the state.
+    /// The client's request in the entry. It is set only if `objects` follow from the command alone, and do not depend
+    /// on the state. The client that sent the command can then work out the objects itself, and need not be told.
     pub request: Option<RequestId>,
 }
 
@@ -122,6 +122,7 @@ impl Clients {
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
         let first_unconfirmed = leases.filter_map(|lease| pending_after(&self.pending, lease.dropped).next());
+        // Each of these clients has confirmed everything before its first unconfirmed entry. The slowest one counts.
         first_unconfirmed.map(|entry| entry.index.saturating_sub(1)).min()
     }
 
@@ -152,6 +153,7 @@ impl Clients {
             return Invalidation { through: received, objects: None };
         };
         lease.until = lease.until.max(until);
+        // The response covers all pending entries. If there are none, it covers what the client has confirmed already.
         lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
         // The client's own commands are left out. After its own write, the client has dropped only the written range,
         // and naming the inode here would make it drop the whole file.

@@ -110,8 +110,9 @@ impl Peers {
         request: &Q,
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
-        // Urgent requests use the control connection, where they do not wait behind large messages. All others share
-        // the connection for Raft snapshots.
+        // Requests for admission, for a lease, and about the bodies that witnesses may free are small, and must be
+        // answered soon. They use the control connection, where they do not wait behind large messages. All other
+        // requests share the connection for Raft snapshots.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await

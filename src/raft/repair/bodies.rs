@@ -32,13 +32,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The most bytes of bodies in one response.
+/// A response takes no further body once its bodies have so many bytes. So its last body may exceed this limit.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most bodies in one request.
 const ASKED_MAX: usize = 256;
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// [`Fetcher::fetch_missing`] goes on after a request for bodies that no node could send, but only so many times.
+/// If a request fails because no node can send one of its bodies, [`Fetcher::fetch_missing`] continues with the next
+/// request. It tolerates so many failed requests, and then gives up.
 const FAILED_REQUESTS_MAX: usize = 16;
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
@@ -108,7 +109,7 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, Stor
     if is_dead { Ok(StoredBody::Dead { at: state.applied() }) } else { read.map(StoredBody::Live) }
 }
 
-/// The first [`ASKED_MAX`] of [`all_missing`], found on another thread.
+/// The first [`ASKED_MAX`] indexes that [`all_missing`] yields, found on another thread.
 pub async fn missing(log: &Log, state: &State, from: LogIndex, maybe_uncommitted: Range<u64>) -> io::Result<Vec<u64>> {
     let state = state.clone();
     let log = log.clone();
@@ -146,7 +147,7 @@ impl Fetcher {
     /// indexes of those that turn out to be dead.
     ///
     /// The indexes `maybe_uncommitted` must all be above the last purged entry. `retention` tells a witness its
-    /// horizon. `report_remaining` is called from time to time with the bytes of files that are still missing.
+    /// horizon. `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
     ///
     /// If no node can send one of the bodies, this fails, but fetches the other bodies first. So one damaged file does
     /// not leave the other files with a copy less.
@@ -267,6 +268,7 @@ impl Fetcher {
         mut contents: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
+        // The bodies may use the log's reserve for a full disk, except for the reserve's last segment.
         if self.log.free_space().with_reserve < contents.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }
@@ -337,6 +339,7 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
             // New damage is repaired at once.
             recent.lock().remove(&index.0);
         }
+        // A body that is not needed, for example because its file was deleted meanwhile, is no loss to report.
         Err(_) if !parts.needs_body(index) => {}
         Err(why) => tracing::error!("cannot repair the body of entry {}: {damage}; {why}", index.0),
     }

@@ -61,8 +61,10 @@ impl Replica {
     pub fn gauges(&self) -> Gauges {
         let snapshot_index = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
         Gauges {
+            // This call lists the log's directory, so it may wait for the disk.
             snapshot_time: compute(|| self.parts.log.snapshot_time()),
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot_index),
+            // The log times only one kind of operation, so there is at most one histogram.
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
             leases: self.parts.leases.holders(),
             silences: progress::silences(&self.parts.metrics.now()).collect(),

@@ -104,8 +104,8 @@ pub struct ReplicaInner {
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
-    /// Held while the leader changes the voters, or raises the *horizon*: the log index up to which [`witnesses`] free
-    /// all bodies.
+    /// Keeps the leader from raising the *horizon* while it changes the voters. The horizon is the log index up to
+    /// which [`witnesses`] free all bodies, and whether it is safe depends on who the voters are.
     pub(super) horizon_lock: Arc<tokio::sync::Mutex<()>>,
     /// On a witness: the bytes of the bodies that it keeps above the horizon, when they were last counted.
     pub(super) kept_bytes: AtomicU64,
@@ -315,8 +315,8 @@ impl Replica {
     }
 
     /// Request a pass of the scrub, which reads and verifies everything that is stored here, now and at full speed.
-    /// Returns the number of that pass, which [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too
-    /// many passes are waiting.
+    /// Without `repair`, the pass only reports damage. Returns the number of the pass, which
+    /// [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
         self.scrub.demand(repair)
     }
@@ -341,6 +341,8 @@ impl Replica {
     /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
+        // A restarted voter does not vote for the time `voter_lease`. This node does not know when a voter has
+        // restarted, so it counts from the moment at which the voter's new process first appeared here.
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
@@ -401,7 +403,7 @@ impl Replica {
     /// of the node may have started elsewhere.
     pub fn examine_itself(&self) {
         if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
-            // This process is rejected, and must end.
+            // Record the rejection as if another node had sent it. That ends this process.
             self.admission().expelled(rejection);
         }
     }
@@ -436,8 +438,8 @@ impl Replica {
         self.check_running()?;
         // Building an error reads openraft's metrics again, so it must happen after this read has ended.
         let role = self.parts.metrics.read(|metrics| {
-            // A committed vote, one whose candidate has won, is not enough: a former leader still has it after a
-            // restart.
+            // A vote is *committed* when its candidate has won. That alone does not show that this node leads, because
+            // a former leader still has its committed vote after a restart. So the role is checked too.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
             if metrics.running_state.is_err() {
                 Role::Stopped
@@ -462,7 +464,8 @@ impl Replica {
         self.parts.peers.address_of(node)
     }
 
-    /// The error of a request that only the leader can serve.
+    /// The error of a request that only the leader can serve. It tells the client to try `leader` next, unless that is
+    /// this node itself, or its address is unknown.
     pub(super) fn not_leader(&self, leader: Option<NodeId>) -> TryError {
         let leader = leader.filter(|leader| *leader != self.parts.own);
         TryError::NotLeader { leader: leader.and_then(|node| Some((node, self.address(node)?))) }

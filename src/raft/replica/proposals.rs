@@ -120,6 +120,8 @@ impl Replica {
         if let Some(client_time) = client_time {
             self.tick_if_late(leader, client_time).await?;
         }
+        // After a late attempt, a client sends the command again without its body. Such a repetition is recognized by
+        // an empty body although the command declares one.
         let repeats_late_attempt = client_time.is_some() && body.is_empty() && request.command.body_length() > 0;
         if repeats_late_attempt {
             let Some(kept) = self.late_bodies.take(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
@@ -145,6 +147,7 @@ impl Replica {
 
         // A new term may have begun during the wait for the permit, and the stamp must belong to the current term.
         let leader = self.leading()?;
+        // A command of a newer format than the cluster's must not enter the log: older releases could not apply it.
         if request.command.format() > self.parts.published.state().format() {
             return Ok(Proposed::Refused(Refusal::Unsupported));
         }
@@ -191,6 +194,7 @@ impl Replica {
         // what remains is kept for votes. The result is then an error, not a final refusal, so that the client tries
         // again. It is served as soon as there is space, or by another leader.
         if disks.is_exhausted(self.in_flight()) {
+            // Hand over if another voter has space. The client gets the same error whether that succeeds or not.
             let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
             if self.parts.voters().all().iter().any(is_other_with_space) {
                 disks.begin_transfer();
@@ -235,6 +239,8 @@ impl Replica {
         self.begin_time(leader).await?;
         let applied = self.state().cluster_time();
         let now = self.clock.peek(leader.term, applied, Instant::now());
+        // While a session or a file can expire soon, the log gets an entry every `TICK_INTERVAL`. So a state whose time
+        // is more than two intervals old belongs to an idle cluster.
         let is_idle = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
         let is_too_old = client_time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0;
         if is_idle && is_too_old {
@@ -252,8 +258,9 @@ impl Replica {
     fn with_verdict(&self, mut request: Request) -> Request {
         let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };
-        // If delegations block the snapshot, the node recalls them and proposes the request again. Their holders pause
-        // until then. Computing a verdict can take long, so the second proposal reuses the first verdict.
+        // If delegations block the snapshot, the node recalls them and proposes the request again. The mounts that held
+        // the delegations pause until that second proposal. Computing a verdict can take long, so the second proposal
+        // reuses the verdict of the first.
         let last = self.last_verdict.lock().clone();
         match last {
             Some(last) if last.session == session && last.sequence == sequence => *command = last.command,

@@ -110,7 +110,8 @@ impl Replica {
             messages::FORMAT_READ => answer(kind, &FORMAT),
             messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
             messages::LEASE => answer(kind, &leases.lease(node, &messages::header(&message)?)),
-            // The leader asks a data node for the index of its newest Raft snapshot.
+            // The leader asks a data node for the index of its newest Raft snapshot. If the leader wants a later index,
+            // the node may also begin a new Raft snapshot.
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
             // The leader tells a witness the index up to which it may free all bodies.
             messages::HORIZON => {
@@ -127,9 +128,9 @@ impl Replica {
         let request = openraft::raft::VoteRequest {
             vote: request.vote.into(),
             last_log_id: request.last.map(log_id),
-            // During a transfer of leadership, voters may elect the successor at once. The request says only that there
-            // is a transfer, and may be outdated. So openraft gets the leader that has itself told this node of a
-            // transfer.
+            // During a transfer of leadership, voters may elect the successor at once, and openraft needs to know which
+            // leader steps down. The candidate's request does not name that leader, and may be from an earlier
+            // transfer. So the leader is taken from the last `TRANSFER` message that this node has received.
             leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
         };
         let response = match kind {
@@ -200,12 +201,14 @@ impl Replica {
             0 => 0,
             entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,
         };
+        // Entries without bodies may be deletions that free space, so they may use more of the disk's reserve.
         let with_bodies = !message.body.is_empty();
         let Some(reservation) = disks.accept(bytes as u64, with_bodies) else {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
 
-        // Requests without entries, such as heartbeats, come on another connection than entries, and need no order.
+        // Entries come only on the connection for appends. A request on another connection is a heartbeat, which needs
+        // no order, and so bypasses the append queue.
         let parts = self.parts.clone();
         if purpose != Purpose::Append {
             return async move {

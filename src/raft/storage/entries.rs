@@ -74,8 +74,8 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // The range ends one entry after the gap. The log wants that entry only to compare it with its own, so a
-            // copy up to the entry before it is complete.
+            // The last index of the range, `range.end - 1`, is the entry after the gap. The log wants that entry only
+            // to compare it with its own. So a copy is complete if it reaches the end of the gap, `range.end - 2`.
             let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
             if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {

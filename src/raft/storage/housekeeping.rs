@@ -271,11 +271,12 @@ impl Housekeeping {
         let voters = Voters::of(&metrics.membership_config);
         let bytes_in_flight = 0;
         let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
-        // An attempt to transfer lasts for a limited time. If no node takes over within it, the next attempt has to
-        // wait.
-        let may_still_succeed = if should_transfer { disks.begin_transfer() } else { false };
-        // A proposal that has found the disk full may also have begun an attempt.
-        if (may_still_succeed || disks.is_transferring())
+        // `begin_transfer` begins an *attempt*, a limited time in which this leader tries to hand over. If no node
+        // takes over in that time, a pause follows before the next attempt. During the pause, the call returns `false`.
+        let is_attempt_running = should_transfer && disks.begin_transfer();
+        // This check counts no bytes in flight, but a proposal does. So even if `should_transfer` is false, a proposal
+        // may have found the disk full and begun an attempt, which `is_transferring` then reports.
+        if (is_attempt_running || disks.is_transferring())
             && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
         {
             tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
@@ -308,7 +309,10 @@ impl Housekeeping {
     /// `log_bytes` since the last snapshot.
     fn snapshot_is_due_while_short(&self, log_bytes: u64, last: &LastRounds) -> bool {
         let (free_bytes, snapshot_bytes) = self.parts.log.space_for_snapshot();
-        let enough_bytes = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * snapshot_bytes).min(self.tuning.snapshot_after_bytes);
+        // Four times the snapshot's size keeps snapshots a small part of what is written. But the threshold is never
+        // above `snapshot_after_bytes`, which applies with plenty of space.
+        let short_threshold = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * snapshot_bytes);
+        let enough_bytes = short_threshold.min(self.tuning.snapshot_after_bytes);
         // The log of a full node hardly grows, so there a snapshot is also due after some time.
         let is_overdue = last.is_full && log_bytes > 0 && last.snapshot_at.elapsed() >= FULL_RAFT_SNAPSHOT_INTERVAL;
         (log_bytes >= enough_bytes || is_overdue) && free_bytes >= snapshot_bytes
@@ -333,6 +337,8 @@ impl Housekeeping {
         let Parts { own, log, published, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let membership_index = metrics.membership_config.log_id().map_or(0, |id| id.index);
+        // A snapshot contains only applied entries. So a new one helps only if the entry of the current membership is
+        // after the old snapshot, and is applied already.
         let has_changed_since_snapshot = (snapshot + 1..=published.applied().0).contains(&membership_index);
         let indexes = ComparedIndexes { snapshot, membership: membership_index };
         let is_known_to_agree = last.same_address == Some(indexes);
@@ -390,8 +396,8 @@ impl Housekeeping {
         let is_new_pause = last.have_writes_paused() && reclaimed.at < last.grown_at + PAUSE_TIME;
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
 
-        // The more pressing the reason, the shorter the interval since the last time. Reclaiming looks at all bodies,
-        // so each interval also grows with the time that this took.
+        // The first reason that applies chooses the interval since the last reclaiming. Reclaiming looks at all bodies,
+        // so each interval grows with the time that it took last.
         let interval = if last.is_short {
             SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took)
         } else if has_new_horizon {
@@ -405,6 +411,7 @@ impl Housekeeping {
         };
 
         let has_changed = self.parts.published.applied() > reclaimed.applied;
+        // A backup can end without any new entry, and the bodies that were kept for it can then be reclaimed.
         let has_work_left = reclaimed.can_compact_more || reclaimed.kept_for_backups;
         let has_new_work = is_new_pause || has_new_horizon || has_changed;
         (has_work_left || has_new_work) && reclaimed.at.elapsed() >= interval

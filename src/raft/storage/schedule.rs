@@ -29,10 +29,15 @@ impl Schedule {
     /// Whether to begin a snapshot at the cluster time `now`. It has been due for `waited`, by the monotonic clock.
     pub fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
         let slot = Duration::from_secs(self.inodes / INODES_PER_SECOND);
-        // After one slot for each member and one more, all followers have had a whole slot. So the leader begins then,
-        // and so does a follower that has missed its slot because cluster time stands still.
+        // The wait may begin in the middle of a slot. So it takes one slot for each member, and one more, until all
+        // followers have had a whole slot. The leader begins then, and so does a follower that has missed its slot
+        // because cluster time stands still.
         let longest_wait = slot * (self.members + 1) as u32;
-        waited >= longest_wait || (!self.leads && self.is_own_slot(now, slot))
+        // If the slots have no length, `longest_wait` is zero, so a small state always returns here.
+        if waited >= longest_wait {
+            return true;
+        }
+        !self.leads && self.is_own_slot(now, slot)
     }
 
     /// Whether `now` is in the first half of this node's slot. A snapshot that begins later would mostly run in the

@@ -185,9 +185,9 @@ impl Connection {
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
         let previous = request.prev_log_id;
         let last = last_of(&request);
-        // Followers with a lease get each commit index at once, in a message of its own if necessary. Record how far
-        // this request lets the follower apply, which saves that message: up to the commit index, or the end of its
-        // log.
+        // Followers with a lease get each commit index at once, in a separate message if necessary. To save that
+        // message, record how far this request lets the follower apply: up to the commit index, but not beyond `last`,
+        // where the follower's log ends after this request. If either of the two is `None`, so is the minimum.
         if let Some(applicable) = request.leader_commit.min(last) {
             self.parts.leases.note_told(self.node, applicable.index);
         }
@@ -245,6 +245,9 @@ impl RaftNetworkV2<Types> for Connection {
                     let bytes_before = bytes_in_flight.fetch_add(bytes, Ordering::Relaxed);
                     let travel_time = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
                     let response = connection.append(&link, request, time + travel_time).await?;
+                    // A failed request need not subtract its bytes: it ends this stream, and the next stream has a new
+                    // counter.
+                    //
                     // The future is boxed because it is large, and the pipeline moves it a dozen times.
                     Ok(Box::pin(response.inspect_ok(move |_| {
                         bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
@@ -261,7 +264,8 @@ impl RaftNetworkV2<Types> for Connection {
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
-        // A pre-vote begins a new campaign. With slow disks, that would end the last election before it can succeed.
+        // A successful pre-vote leads to an election in a higher term. With slow disks, the previous election may still
+        // be under way, and the new one would end it before it has a winner.
         if self.parts.syncs.is_election_undecided() {
             return Err(unreachable("the last election may still wait for slow disks"));
         }
@@ -316,6 +320,7 @@ impl RaftNetworkV2<Types> for Connection {
 impl Connection {
     /// Send a request of the kind `VOTE` or `PRE_VOTE`.
     async fn ask_for_vote(&self, kind: u8, request: VoteRequest<Types>, time: Duration) -> Rpc<VoteResponse<Types>> {
+        // A candidate votes for itself, so a node that may not vote yet may not campaign either.
         if !self.parts.leases.trust.may_vote() {
             return Err(unreachable("this node may not campaign yet: another leader may be trusted"));
         }
