@@ -67,7 +67,8 @@ impl State {
     fn check_against(&self, newer: &State) -> Result<(), Broken> {
         let State { inodes, dentries, extents, xattrs, derived, .. } = self;
 
-        // The differences between two maps must account for the difference between their sums.
+        // The sums of `newer` are checked already. So a sum of this tree is right if the items in which the two maps
+        // differ account for the difference between their sums.
         let sums_agree = [
             inodes.diff_is_complete(&newer.inodes),
             dentries.diff_is_complete(&newer.dentries),
@@ -110,7 +111,8 @@ impl State {
             return ensure("I1", items == [0; 4], || format!("inode {} is missing", ino.0));
         };
 
-        // A cookie is the position of an entry in listings. An entry counts only if its cookie was given out already.
+        // A cookie is the position of an entry in listings. An entry whose cookie the directory has not given out yet
+        // is not counted, so the one comparison finds both such an entry and a wrong count.
         let entries = self.entries_of(ino).filter(|(_, dentry)| dentry.cookie < inode.cookie_next()).count() as u64;
         ensure("I5", entries == inode.entries(), || format!("inode {} has {entries} valid entries", ino.0))?;
 
@@ -326,6 +328,7 @@ impl State {
         Ok(())
     }
 
+    /// Check that an ephemeral inode has not outlived its session, and that the root cannot disappear.
     fn check_lifetime(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let lives = inode.ephemeral().is_none_or(|session| self.session_exists(session));
         ensure("I14", lives, || format!("inode {} is ephemeral, but its session has ended", ino.0))?;
@@ -372,7 +375,8 @@ impl State {
     }
 
     fn check_sessions(&self) -> Result<(), Broken> {
-        // The replies that are kept for retried requests. Those of a mount's expired session are kept too.
+        // Check the replies that are kept for retried requests. `outages.ended` has the recently expired sessions of
+        // mounts, whose replies are kept too.
         for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
             let kept = self.replies.range((*id, Sequence(0))..=(*id, Sequence(u64::MAX)));
             let mut count = 0_u64;

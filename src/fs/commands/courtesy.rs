@@ -7,8 +7,8 @@
 //! client asks, the courtesy is withdrawn, and the session ends. So a client that needs something from an overdue mount
 //! waits no longer than it would without courtesy.
 //!
-//! A mount *registers* its session, because the sessions of other clients get no courtesy. The state then records
-//! whether the courtesy is granted or withdrawn (`outages.courtesies`).
+//! Only mounts get courtesy, so the state must tell their sessions from those of other clients. For that, a mount
+//! *registers* its session. The state then records whether the courtesy is granted or withdrawn (`outages.courtesies`).
 //!
 //! Courtesy also lets an idle cluster write fewer log entries: a mount that holds nothing need not renew its session in
 //! time ([`State::may_idle`]).
@@ -26,8 +26,8 @@ impl State {
     /// Whether the leader should let this session live on while it is overdue: it is the session of a mount, and no
     /// other client needs its delegation, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
-        // A session with a delegation need not have registered, which mounts of earlier releases never do. It keeps its
-        // courtesy until another client waits for the delegation.
+        // A session with a delegation counts as a mount even if it has not registered, because mounts of earlier
+        // releases never register. Such a session keeps its courtesy until another client waits for the delegation.
         let is_granted = match self.delegations.active.get(&session) {
             Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Whether a mount may rely on courtesy, and renew this session seldom. The session must hold nothing: no
-    /// delegation, lock or orphan, and no record of a fenced program.
+    /// delegation, no lock, no orphan that it may have open (`holds_of`), and no record of a fenced program.
     pub fn may_idle(&self, session: SessionId) -> bool {
         // An incident is the record of a program that a mount has either restarted or fenced.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
@@ -98,7 +98,8 @@ impl State {
     }
 
     /// If the lock `wanted` conflicts with a lock of an overdue mount, returns what the caller must *recall*, that is,
-    /// mark as needed by another client: the mount's delegation if it has one, and otherwise its courtesy.
+    /// mark as needed by another client: the mount's delegation if it has one, and otherwise its courtesy. `None` also
+    /// if the overdue session has neither, because the leader ends such a session anyway.
     ///
     /// A request that only tries a lock, without waiting for it, leaves no trace in the state. Without the recall, the
     /// leader would never learn that the lock is needed, and would not end the session.

@@ -49,14 +49,16 @@ impl State {
         if let Some(replaced) = replaced {
             let draft = self.inode(ino)?;
             let old = self.inode(replaced)?;
-            // `old.change` is the index of the old file's last change of any kind, and `draft.version` is that of the
-            // last write to the draft. The client has copied the attributes after that write. So if the old file was
-            // changed later, as by a `chmod`, a link or a new expiry, the draft may lack that change.
+            // The state does not know when the client has read the old file's attributes, only that the client does so
+            // after its last write to the draft. `draft.version` is the index of that write, and `old.change` is the
+            // index of the old file's last change of any kind. If that change is the later one, as after a `chmod`, a
+            // link or a new expiry, the draft may lack it.
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
             // The client may have been unable to copy everything: only root sees the attributes `trusted.*`, and a user
-            // namespace shows all unmapped ids alike. `xattr_bytes` is the total length of the extended attributes.
+            // namespace shows all unmapped ids alike. An attribute that was not copied is missing from the draft's
+            // `xattr_bytes`, the total length of the extended attributes. An unmapped id shows as another owner.
             if old.xattr_bytes > draft.xattr_bytes || (old.uid, old.gid) != (draft.uid, draft.gid) {
                 return Err(Refusal::NotPermitted);
             }

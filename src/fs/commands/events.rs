@@ -40,8 +40,10 @@ impl State {
         }
     }
 
-    /// Record an event at each name of an inode.
+    /// Record an event at each name of an inode. If there are too many names, the events become incomplete, and
+    /// [`State::event_site`] then lets no event be recorded at a name.
     pub(super) fn record_event(&mut self, kind: EventKind, ino: Ino) {
+        // The root has no name in any directory, so the loop below would record nothing for it.
         if ino == Ino::ROOT {
             return self.record_event_at_site(kind, Site::ROOT, ino, None);
         }
@@ -77,7 +79,8 @@ impl State {
         }
     }
 
-    /// Whether an inode that has a name has only that one. A directory always has, whatever its link count.
+    /// Whether an inode, which must not be an orphan, has exactly one name. That is true of every directory, although
+    /// its link count is higher.
     pub(super) fn has_one_name(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(|inode| inode.is_directory() || inode.nlink == 1)
     }

@@ -92,8 +92,8 @@ impl State {
         directories
     }
 
-    /// The inodes whose listings need this inode: its directories, and the inode itself. At most [`NAMES_MAX`]
-    /// directories are returned, because a file with more names is never lent.
+    /// The directories whose listings need this inode: those in which it has a name, and the inode itself, in case it
+    /// is a directory. Only [`NAMES_MAX`] names are followed, because a file with more names is never lent.
     fn listings_with(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         self.derived.parents(ino).take(NAMES_MAX as usize).chain([ino])
     }
@@ -133,7 +133,8 @@ impl State {
         let extents = if has_holes {
             self.extents_of(ino).take(EXTENTS_MAX).count()
         } else {
-            // A file without holes is sent as a few large ranges instead of its extents. One is counted for each 2 GiB.
+            // A file without holes is sent as ranges of up to 4 GiB instead of its extents. As an estimate of their
+            // number, one range is counted for each 2 GiB.
             (inode.size() >> 31) as usize
         };
         if extents >= EXTENTS_MAX || !self.is_free_to_lend(session, ino, inode) {
@@ -167,7 +168,8 @@ impl State {
     fn changes_with_a_session(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
-        // `links_from` lists the file's names in the directories from `ino` on, so only the first can tell.
+        // `links_from` lists the file's names by the number of their directory, beginning at the number `ino`. So if
+        // the file has a name in the directory `ino`, that name comes first.
         let is_entry = |file| self.derived.links_from(file, ino).next().is_some_and(|(parent, _)| parent == ino);
         // Search the shorter list: the entries of the directory, or all ephemeral inodes.
         if inode.entries() < ephemerals.len() as u64 {
@@ -203,13 +205,16 @@ impl State {
         if share_count > DELEGATED_INODES_MAX || quota_count > QUOTAS_MAX {
             return;
         }
-        if !new_quotas.iter().all(|at| self.quota_allows(*at, RESERVE, Total::ZERO)) {
+        let has_room_for_reserves = new_quotas.iter().all(|at| self.quota_allows(*at, RESERVE, Total::ZERO));
+        if !has_room_for_reserves {
             return;
         }
 
         for at in new_shares {
             self.delegations.shares.insert((at, session), Share::Above);
         }
+        // The inode itself may have got `Above` just now, or earlier for a borrowed inode below it. `Held` replaces
+        // that.
         self.delegations.shares.insert((ino, session), Share::Held);
         delegation.shares = share_count as u32;
         delegation.quotas.extend(new_quotas);

@@ -1,8 +1,8 @@
 //! Plans a [merge](super::merge), the last step of a restore.
 //!
-//! A restore builds its tree in a *hidden directory* inside the directory that it restores. The merge then swaps
-//! entries between this *restored* tree and the *live* tree around it. It swaps only the entries that differ, so that
-//! programs can go on using the other inodes. This file finds these entries, and changes nothing.
+//! A restore builds its tree in a *hidden directory* inside its *target*, the directory whose entries it replaces. The
+//! merge then swaps entries between this *restored* tree and the *live* tree around it. It swaps only the entries that
+//! differ, so that programs can go on using the other inodes. This file finds these entries, and changes nothing.
 //!
 //! The plan walks both trees together. Directories with the same path form a pair, and both stay where they are. A live
 //! file stays if its restored copy has the same attributes and refers to the same data in the log. That is so if the
@@ -41,7 +41,7 @@ type PairedName = (Pair, Name);
 
 /// What a merge changes.
 pub(crate) struct MergePlan {
-    /// The directory that is restored, and the hidden directory in it.
+    /// The tops of the two trees: `live` is the target, and `restored` is the hidden directory in the target.
     pub(super) top: Pair,
     /// Whether the merge only adds the entries that the live tree lacks, and changes nothing that exists.
     pub(super) only_adds: bool,
@@ -93,17 +93,17 @@ impl MergePlan {
 }
 
 impl State {
-    /// Plan the merge of the hidden directory `inner`, which is at `name` in `outer`, into `outer`. Refused with
+    /// Plan the merge of the directory `hidden` into `target`, in which `hidden` has the name `name`. Refused with
     /// `TOO_MUCH_WORK` if the merge does not fit into one entry.
     pub(crate) fn plan_merge(
         &self,
-        outer: Ino,
+        target: Ino,
         name: &Name,
-        inner: Ino,
+        hidden: Ino,
         only_adds: bool,
     ) -> Result<MergePlan, Refusal> {
-        self.check_inner_directory(outer, name, inner)?;
-        let top = Pair { live: outer, restored: inner };
+        self.check_inner_directory(target, name, hidden)?;
+        let top = Pair { live: target, restored: hidden };
         let changed = BTreeSet::from([top]);
         let mut plan = MergePlan {
             top,
@@ -186,7 +186,8 @@ impl State {
         hidden: &Branch,
     ) -> Result<bool, Refusal> {
         let name_count = self.inode(file.restored)?.nlink as usize;
-        if name_count == common.len() {
+        let has_only_common_names = name_count == common.len();
+        if has_only_common_names {
             return Ok(true);
         }
         plan.spend(name_count.saturating_mul(CHANGE_WORK))?;
@@ -228,7 +229,8 @@ impl State {
         }
 
         if self.format >= FINGERPRINTS_FORMAT {
-            // Computing a fingerprint visits each extent.
+            // Computing a fingerprint visits each extent. That work is counted first, so that too large a merge fails
+            // before the work is done.
             for _ in self.extents_of(file.live).chain(self.extents_of(file.restored)) {
                 plan.spend(1)?;
             }
@@ -252,6 +254,7 @@ impl State {
         // source. So equal corrections show in which tree the file was as defragmented as the copy is.
         let correction = self.corrections.get(&file.restored);
         let source = unchanged.find(|tree| tree.corrections.get(&file.live) == correction);
+        // If no tree has the file in that form, the copy is compared with the live file as it is now.
         are_equal(plan, source.unwrap_or(self).extents_of(file.live), self.extents_of(file.restored))
     }
 

@@ -39,6 +39,7 @@ impl State {
             return Ok(Reply::Done);
         }
         if *number > next {
+            // This entry has overtaken an earlier one. The client will send it again.
             return Err(Refusal::Raced);
         }
 
@@ -85,8 +86,9 @@ impl State {
             return Err(Defect::TooManyChanges);
         }
         // The client chooses the times of its changes, and the state's wall time follows them, but only up to `latest`.
-        // That is a little after the leader's clock. If the wall time is further ahead already, `latest` still leaves a
-        // nanosecond for each change of a full queue, because each change needs a time of its own.
+        // Usually `latest` is a little after the leader's clock. But the wall time may be beyond that point already.
+        // Then `latest` is after the wall time by a nanosecond for each change of a full queue, because each change
+        // needs a time of its own.
         let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
         // A changed file gets the index of this entry as its version, and no two files may have the same version. So
         // all changes of the entry may give a new version to only one file, which is remembered here.
@@ -114,6 +116,7 @@ impl State {
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
+            // Newer formats accept a change with a time after `latest`, but the wall time does not follow that time.
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
@@ -124,7 +127,8 @@ impl State {
     }
 
     /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time
-    /// differs from their ctimes.
+    /// differs from their ctimes. An equal time would leave a ctime unchanged, and mounts recognize newer attributes by
+    /// their ctime.
     ///
     /// Older formats also demand that the time is after those ctimes, and not after `latest`. Newer formats do not,
     /// because a clock may be set back: after the change was queued, or after the last change of an inode. That must
@@ -157,7 +161,8 @@ impl State {
     /// delegations below that quota are *recalled*, which asks their holders to return them.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
-        let nearly_full = delegation.quotas.iter().filter(|at| !self.quota_allows(**at, Total::file(1), Total::ZERO));
+        let fits_another_file = |directory: Ino| self.quota_allows(directory, Total::file(1), Total::ZERO);
+        let nearly_full = delegation.quotas.iter().filter(|at| !fits_another_file(**at));
         let recalls: Vec<_> = nearly_full.flat_map(|at| self.delegations_below(*at, Cause::Space)).collect();
 
         delegation.shares = delegation.shares.saturating_add(new_inodes as u32);
@@ -232,7 +237,8 @@ impl State {
     /// * Any request within [`COURTESY_NS`] of the queue's last entry, because the next entry may take long on a slow
     ///   link.
     ///
-    /// If the holder has a scoped certificate (`within` is set), not even these count.
+    /// If the holder has a scoped certificate (`within` is set), not even these requests count. So such a client can
+    /// keep others waiting only for the lifetime of its delegation.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;

@@ -29,6 +29,7 @@ const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
 impl State {
     pub(super) fn apply_snapshot_command(&mut self, entry: &Entry, command: &SnapshotCommand) -> Outcome {
+        // Only root manages snapshots.
         if entry.credentials.uid != 0 {
             return Err(Refusal::NotPermitted);
         }
@@ -104,8 +105,8 @@ impl State {
 
     /// Delete what must go before another snapshot is taken:
     ///
-    /// 1. the oldest snapshots of its own schedule, beyond the number that the schedule keeps;
-    /// 2. the scheduled snapshots up to the index in the leader's verdict, if memory is short;
+    /// 1. the oldest snapshots of its own schedule, so that with the new one, the schedule has as many as it keeps;
+    /// 2. if memory is short, the scheduled snapshots up to the log index that the leader's verdict names;
     /// 3. the oldest scheduled snapshot that is not spared, if the list is still full.
     fn make_room_for_snapshot(
         &self,
@@ -205,8 +206,9 @@ impl State {
         let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
 
-        // A late run does not delay the following ones: the pause is shortened by the delay, without whole intervals
-        // that were missed. After a shortage, the schedule records the failure and tries again soon.
+        // A late run does not delay the following ones. If an hourly run is 10 minutes late, or 2 hours and 10 minutes,
+        // the next one is due after 50 minutes: missed runs are not made up for. After a shortage, the schedule records
+        // the failure and tries again soon.
         let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);
         let (pause_ns, failure) = match taken {
             Ok(()) => (due.every_ns.saturating_sub(late_ns), None),

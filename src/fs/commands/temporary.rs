@@ -85,7 +85,9 @@ impl State {
     /// renewal never shortens the deadline, even if the folder has a shorter duration by now.
     pub(super) fn renew_if_changed(&mut self, entry: &Entry, ino: Ino) {
         let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index) else { return };
+        // Every folder deadline is stored as `Inside`. Only the folder's setting tells which of the two forms applies.
         let ExpirySetting::Inside(deadline) = inode.rare.get().deadline else { return };
+        // Of several names, only the first is consulted, because a link into another folder ends the deadline.
         let Some(parent) = self.derived.parent(ino) else { return };
         let ExpirySetting::Unchanged(ttl_ns) = self.folder_ttl_ns(parent) else { return };
         // A deliberate bug, which the simulation must find: a change does not renew the deadline.
@@ -96,6 +98,7 @@ impl State {
 
     /// Give an inode that is new in `parent` the deadline of the folder, unless the inode has a deadline already.
     pub(super) fn inherit_folder_deadline(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
+        // `inside()` gives the duration of both forms, `inside` and `unchanged`.
         let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
             self.put_deadline(ino, ExpirySetting::Inside(entry.deadline_after(ttl_ns)));
@@ -108,6 +111,8 @@ impl State {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
+            // A file without a name may still have a folder deadline from a former name. A new deadline is inherited
+            // only by a file that has none, so the old one ends first.
             self.end_folder_deadline(ino);
             self.inherit_folder_deadline(entry, parent, ino);
         } else if inode.expires_inside() && self.derived.parents(ino).any(is_elsewhere) {

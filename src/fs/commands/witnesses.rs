@@ -36,7 +36,7 @@ impl State {
         Arc::make_mut(self.witnesses.get_or_insert_default()).nodes.insert(node);
     }
 
-    /// Record that the entry `index` has changed the membership, and forget what removed nodes have covered.
+    /// Record `index` as the last entry that has changed the membership, and forget what removed nodes have covered.
     pub(super) fn update_witness_records(&mut self, index: LogIndex, members: &[u64]) {
         if let Some(witnesses) = self.witnesses.as_mut().map(Arc::make_mut) {
             witnesses.membership = index;
@@ -44,13 +44,15 @@ impl State {
         }
     }
 
-    /// Record the horizon and the Raft snapshots that the leader has proposed in the entry `index`. Neither ever falls.
+    /// Record the horizon and the covered indexes that the leader has proposed in the entry `index`. Neither the
+    /// horizon nor the index that a node covers ever falls.
     pub(super) fn record_coverage(&mut self, index: LogIndex, coverage: &Coverage) -> Outcome {
         let witnesses = self.witnesses.as_mut().map(Arc::make_mut).ok_or(Refusal::Invalid)?;
-        // A horizon that was computed for an earlier membership may be wrong, because other voters have other
-        // majorities.
+        // Both fields `membership` are the log index of a change of the members. If the members have changed since the
+        // leader computed the horizon, the data nodes that cover the horizon may no longer be a majority of the voters.
         let is_outdated = coverage.membership < witnesses.membership;
-        // When the leader proposed this entry, no Raft snapshot can have covered it yet.
+        // The leader has computed the horizon before the entry `index` existed, so no Raft snapshot had reached
+        // `index`.
         let is_impossible = coverage.horizon >= index;
         if is_outdated || is_impossible {
             return Err(Refusal::Invalid);

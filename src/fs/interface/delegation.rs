@@ -22,7 +22,8 @@ pub struct Grant {
     /// The newest format of the state that the client knows. The client must predict the results of its changes, so it
     /// gets no delegation if the state has a newer format.
     pub format: u32,
-    /// How long the session may be silent before the delegation ends.
+    /// How long the session may be silent before the delegation ends. With courtesy, the delegation lasts longer if no
+    /// other client needs the inodes.
     pub lifetime_ns: u64,
     /// The directory to which the client's certificate is scoped, if any. Only inodes within it are granted. The
     /// certificate has a path, which the client's node has resolved to this inode.
@@ -45,7 +46,8 @@ pub struct Blocked {
 pub enum Cause {
     /// Another client needs this inode.
     Inode(Ino),
-    /// A view or a snapshot is about to capture the whole tree at one index, and must contain the queued changes.
+    /// A snapshot, or a *view* from which a client such as `keelfs backup` reads, is about to capture the whole tree at
+    /// one index. The captured tree must contain the queued changes.
     View,
     /// A quota or the disks are nearly full. A queued change must not fail, so no more changes may be queued.
     Space,

@@ -32,9 +32,12 @@ const SESSION_BYTES: usize = SESSION_LABEL_BYTES_MAX + ITEM_BYTES;
 /// One quota: a path of full length, and numbers.
 const QUOTA_BYTES: usize = PATH_BYTES_MAX + 64;
 
-// The largest answers to `Locks`, to the queries that list snapshots or schedules, and to `Differences`.
+/// The largest answer to `Locks`. A page ends only after a whole inode, so it may exceed its limit of entries by all
+/// the locks of one inode.
 const LOCKS_BYTES: usize = LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * ITEM_BYTES;
+/// The largest list of snapshots or schedules. A snapshot has two names, its own and its schedule's, and attributes.
 const SNAPSHOTS_BYTES: usize = SNAPSHOTS_MAX * 2 * ENTRY_BYTES;
+/// The largest answer to `Differences`.
 const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * ITEM_BYTES;
 
 /// The properties of one query.
@@ -94,6 +97,7 @@ impl Query {
         match self {
             Query::Lookup { parent, name } => since(FirstRelease, Cheap, Small, Needs::Name(*parent, name)),
             Query::Resolve { path } => {
+                // The walk takes a step for each name in the path, so its work grows with the length of the path.
                 let cost = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
                 since(FirstRelease, cost, Small, Needs::Path(path))
             }
@@ -102,8 +106,8 @@ impl Query {
             | Query::TestLock { ino, .. }
             | Query::LockStanding { ino, .. } => since(FirstRelease, Cheap, Small, Needs::Inode(*ino)),
             Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
-            // A snapshot hides some entries, such as files that expire. A listing there may skip any number of them, and
-            // so is costly, however few entries the client asks for.
+            // A snapshot hides some entries, such as files that expire. A listing there may skip any number of them,
+            // and so is costly, however few entries the client asks for.
             Query::ReadDirectory { ino, limit, .. } => {
                 let cost = if ino.snapshot().is_some() { Costly } else { Cheap };
                 let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));

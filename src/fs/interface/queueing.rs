@@ -18,16 +18,17 @@ pub(crate) struct Queueing<'a> {
     /// client.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// A queued command must not fail, so a delegation reserves a part of each quota above its inodes. This command can
-    /// need more than that part, so it is not queued below a directory with a quota.
+    /// A queued command must not fail, so a delegation reserves a part of each quota above its inodes. That part
+    /// suffices for the data that a queue carries. But a link, a move to another directory, or an `Allocate` can need
+    /// any number of bytes of a quota without carrying them. Such a command is not queued below a quota.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
 
 /// The file to which a command may give a new version.
 ///
-/// The client sends several queued commands in one log entry. A version is the index of an entry, and no two files may
-/// have the same version. So the commands in one entry may give a new version to only one file.
+/// The client sends several queued commands in one log entry. A version is the index of an entry, and no two regular
+/// files may have the same version. So the commands in one entry may give a new version to only one such file.
 pub(crate) enum Versions<'a> {
     Nothing,
     /// The file that the command creates.

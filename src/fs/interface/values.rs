@@ -209,15 +209,18 @@ fn is_size_after_count(after: &[u8]) -> bool {
     if !is_only_digits {
         return true;
     }
-    // A plain number is a size only if it follows a space, and does not look like a group of digits: `files=5 1024`.
+    // A plain number is a size only if it follows a space, as in `files=5 1024`. It must also not look like further
+    // digits of the count, as the last parts of `files=1 500` and `files=1 0000` do.
     let looks_like_digit_group = size.len() <= 3 || size.starts_with(b"0");
     after.starts_with(b" ") && !looks_like_digit_group
 }
 
-/// Parse a number of files, whose suffix must be in lower case. As in setquota(8), `k` is a thousand; `ki` is 1024.
+/// Parse a number of files. The caller has converted the text to lower case. As in setquota(8), the suffix `k` is a
+/// thousand; `ki` is 1024.
 fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
     match text.last() {
-        // With `b` appended, the suffixes are those of sizes: `kb` is 1000, and `kib` is 1024.
+        // With `b` appended, the suffixes are those of sizes: `kb` is 1000, and `kib` is 1024. The letter `i` stands
+        // here for all suffixes that end with it, such as `ki` and `mi`.
         Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i') => parse_size(&[text, b"b"].concat()),
         _ => parse_decimal(text),
     }

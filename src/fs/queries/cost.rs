@@ -14,6 +14,8 @@ impl State {
     /// Whether this range of a file has more extents than a cheap command visits. The file may be in a snapshot.
     pub fn has_many_extents(&self, ino: Ino, from: u64, length: u64) -> bool {
         let end = from.saturating_add(length);
+        // Clients see an inode of a snapshot under a number of its own. But the snapshot's tree stores the inode under
+        // the number that it had in the live tree, which is `ino.live()`.
         self.tree_of(ino).is_ok_and(|tree| tree.extents_within(ino.live(), from, end).nth(ITEMS_MAX).is_some())
     }
 

@@ -42,8 +42,9 @@ impl State {
             }
         }
 
-        // An overdue mount keeps its locks only while nobody needs them. A test of a lock writes no entry, so only a
-        // recall tells the leader that the lock is needed. The pid plays no part in conflicts.
+        // An overdue mount keeps its locks only while nobody needs them. A test of a lock writes no entry, so the
+        // leader would not learn that the lock is needed. Therefore such a mount blocks the test, even without a
+        // delegation, and the recall tells the leader. The pid plays no part in conflicts.
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }
@@ -67,6 +68,7 @@ impl State {
             Needs::Path(path) => self.deepest_on(root, path),
             Needs::Listing(ino) => {
                 let mut inodes = vec![ino];
+                // The query asks for one page of the directory. A trial answer shows which entries are on that page.
                 if let Ok(Answer::Directory { entries, .. }) = self.answer(query) {
                     inodes.extend(entries.iter().map(|entry| entry.attributes.ino));
                 }
@@ -96,7 +98,7 @@ impl State {
     }
 
     /// When a delegation last ended without being returned, and so perhaps with queued changes. Zero if no such end is
-    /// on record. Earlier formats record no losses, but only this time, in `abandoned`.
+    /// on record. Earlier formats keep no list of losses, but only the time of the latest one, in `abandoned`.
     pub fn last_abandoned(&self) -> Timestamp {
         self.recorded_losses().map(|loss| loss.time).fold(self.delegations.abandoned, Timestamp::max)
     }
@@ -126,15 +128,15 @@ impl State {
         self.delegations.active.iter().filter(|(id, _)| is_heard(id)).map(|(_, delegation)| delegation.id).collect()
     }
 
-    /// All delegations, for operators. Each is shown with the path of its first inode, and the path that another client
-    /// waits for. A delegation without inodes is left out.
+    /// All delegations, for operators. Each is shown with the path of its oldest inode, which has the lowest number,
+    /// and with the path that another client waits for. A delegation without inodes is left out.
     pub(super) fn list_delegations(&self) -> Vec<DelegationEntry> {
         let all = self.delegations.active.iter().filter_map(|(session, delegation)| {
             let held: Vec<Ino> = self.delegations.held_by(*session).collect();
-            let first = *held.first()?;
+            let oldest = *held.first()?;
             let awaited = match delegation.recalled {
                 Some(Cause::Inode(ino)) => Some(ino),
-                // A client that waits for no single inode is shown as waiting for the root.
+                // A client may wait for the delegation as a whole, as for a snapshot. That is shown as the root.
                 _ if delegation.is_awaited() => Some(Ino::ROOT),
                 _ => None,
             };
@@ -142,7 +144,7 @@ impl State {
             Some(DelegationEntry {
                 session: *session,
                 inodes: held.len() as u32,
-                path: path(first),
+                path: path(oldest),
                 awaited: awaited.map(path),
             })
         });

@@ -18,7 +18,8 @@ use keelfs_base::limits::{
 const PATHS_MAX: usize = 4;
 /// The most names of one file that are examined.
 const NAMES_MAX: usize = 100;
-/// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`).
+/// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`). The target of a
+/// symbolic link is a path too, and so has the same limit.
 const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
 /// The most names in one path that are examined. Each name takes at least two bytes with its slash, so a path with more
 /// names would be too long.
@@ -74,6 +75,7 @@ impl State {
     /// `next` is the value of `after` for the next page, or `None` if this page is the last.
     pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
         self.inode(under)?;
+        // With a limit of 0, a page would be full after the first examined inode, even if it had found no lock.
         let limit = (limit as usize).clamp(1, LOCK_ANSWER_ENTRIES_MAX);
         let mut files = Vec::new();
         let mut tally = Tally::default();
@@ -113,8 +115,8 @@ impl State {
         Some(LockedFile { ino, paths, names, locks: entries })
     }
 
-    /// Find the paths of an inode that lead through the directory `under`. Every inode is within itself and within the
-    /// root, even without a name.
+    /// Find whether an inode has a path through the directory `under`, and some of its paths, beginning with the first
+    /// such path. Every inode is within itself and within the root, even without a name.
     fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
         let mut found = PathsWithin { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
         if ino == Ino::ROOT {
@@ -125,19 +127,20 @@ impl State {
             // Walk up to the root, and see whether the walk passes `under`.
             let mut names = vec![name];
             let mut at = parent;
-            let mut is_within = found.is_within || at == under;
+            // Once the inode is known to be within `under`, its further names count too, wherever they are.
+            let mut counts_as_within = found.is_within || at == under;
             while at != Ino::ROOT && names.len() < LEVELS_MAX {
                 let Some((above, directory_name)) = self.links_of(at).next() else { break };
                 names.push(directory_name);
                 at = above;
-                is_within |= at == under;
+                counts_as_within |= at == under;
             }
             tally.steps = tally.steps.saturating_add(names.len());
-            found.is_within |= is_within;
+            found.is_within |= counts_as_within;
 
             let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
             let is_usable = at == Ino::ROOT && path.len() <= PATH_BYTES_MAX;
-            if is_within && is_usable && found.paths.len() < PATHS_MAX {
+            if counts_as_within && is_usable && found.paths.len() < PATHS_MAX {
                 found.paths.push(path);
             }
         }

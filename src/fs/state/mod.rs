@@ -272,7 +272,8 @@ impl State {
 
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // A part that is absent adds nothing, so the hash stays the same as in the releases that lack the part.
+        // These two parts are optional in every format. If one is absent, it adds nothing, so that the hash equals that
+        // of the releases that do not know the part.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));
@@ -300,7 +301,8 @@ impl State {
             _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
         };
 
-        // The later parts, in the order of their formats: delegations, snapshots, losses, corrections, outages.
+        // The later parts, in the order of their formats: delegations, snapshots, losses, corrections, outages. The
+        // first two came in consecutive formats, so the last arm has exactly the formats after `SNAPSHOTS_FORMAT`.
         let delegations = self.delegations.digests();
         match format {
             ..DELEGATIONS_FORMAT => base,
@@ -441,7 +443,7 @@ impl State {
 
     // --- changes of one item
 
-    /// Apply an entry that has no command. Only the applied index changes.
+    /// Apply an entry that has no command. Only the applied index changes, and it never falls.
     pub fn skip(&mut self, index: LogIndex) {
         self.applied = self.applied.max(index);
     }
@@ -586,6 +588,7 @@ impl State {
     pub(super) fn remove_session(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.derived.session_deadlines.remove(&(self.deadline_of(id, &session), id));
+        // The lifetime goes last, because `deadline_of` has needed it to find the session in the index.
         self.lifetimes.remove(&id);
         Some(session)
     }

@@ -51,7 +51,8 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
-        // The estimate of a snapshot's memory compares this counter with that of the next newer tree.
+        // The tree has no snapshots of its own, but needs this one counter: how many extents had been copied between
+        // files. The estimate of a snapshot's memory subtracts the counter from that of the next newer tree.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }
@@ -80,7 +81,7 @@ impl State {
     /// Each snapshot with the next newer tree, from the newest to the oldest. The first pair is the newest snapshot
     /// and the live tree.
     pub(crate) fn with_newer_trees(&self) -> impl Iterator<Item = (&Snapshot, &State)> {
-        // `trees` begins with the live tree, so it is one step behind the snapshots.
+        // `trees` yields the same snapshots after the live tree, so `zip` pairs each snapshot with the tree before it.
         self.snapshots.all().iter().rev().zip(self.trees())
     }
 }

@@ -71,7 +71,8 @@ impl InodeLocks {
         self.held.iter().find(|held| conflicts(&held.lock, request))
     }
 
-    /// Whether there is space for one more grant or waiter.
+    /// Whether there is space for one more grant or waiter. An immediate grant may add two locks, just as that of a
+    /// waiter may, so both need [`WAITER_WEIGHT`].
     pub fn has_space(&self) -> bool {
         self.weight().saturating_add(WAITER_WEIGHT) <= LOCKS_PER_INODE_MAX
     }
@@ -132,6 +133,7 @@ impl InodeLocks {
         let own = self.held.iter().filter(|held| Claimant::of(&held.lock) == claimant);
         let mut first_uncovered = range.start;
         let mut newest = 0;
+        // The locks are sorted by their start (L2), so no later lock can fill a gap before the current one.
         for held in own.filter(|held| held.lock.range.end >= range.start) {
             if held.lock.range.start > first_uncovered {
                 return None;
@@ -160,8 +162,8 @@ impl InodeLocks {
     ///
     /// The list is for the detection of deadlocks, which also follows the blockers of each blocker. So the list may
     /// omit owners that this detection reaches anyway. The search goes backwards through the queue, and stops at an
-    /// exclusive waiter whose range contains that of the request: each remaining blocker of the request either blocks
-    /// that waiter too, or is that waiter's own owner.
+    /// exclusive waiter whose range contains that of the request. Whatever else blocks the request overlaps that waiter
+    /// too. So it either blocks the waiter, or belongs to the waiter's owner, who is in the list already.
     fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         let earlier_waiters = self.waiting.iter().take(position).rev();
@@ -196,9 +198,11 @@ impl InodeLocks {
             // turns an exclusive range of its owner into a shared one may unblock earlier shared waiters. Then the
             // search goes back to the first of those.
             if self.would_downgrade(&waiter) {
-                let exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
+                // The grant can free only shared waiters that an exclusive lock of this owner on this range would
+                // block.
+                let as_exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
                 let may_be_freed =
-                    |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &exclusive);
+                    |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &as_exclusive);
                 position = self.waiting.iter().take(position).position(may_be_freed).unwrap_or(position);
             }
             self.grant(&waiter, next_token);
