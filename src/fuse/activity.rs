@@ -11,8 +11,8 @@ use keelfs_proxy::{Proxy, WriteBehindStatus};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-/// The names of the types of requests. The index is the kernel's number of the type (linux/fuse.h). A type with an
-/// empty name is not reported.
+/// The names of the types of requests. The index is the kernel's number of the type (linux/fuse.h), so the list needs a
+/// place for every number. A type that is not reported has an empty name.
 const OPERATIONS: &[&str] = &[
     "",
     "lookup",

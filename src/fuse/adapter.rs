@@ -53,7 +53,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: every mount must see a write when it returns.
-/// * DO_READDIRPLUS: the kernel caches no names of files, so it would look each of them up again.
+/// * DO_READDIRPLUS: the mount lets the kernel cache a name only after repeated lookups. So the kernel would look up
+///   each listed name again, although the listing has brought its attributes.
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: with it, the kernel would truncate as a part of `open`, and could write mapped pages back
 ///   meanwhile, so truncated bytes could return. Without it, the kernel sends a separate truncation, and holds the
@@ -65,7 +66,9 @@ const CAPABILITIES: [InitFlags; 10] = [
     // Without these two, the kernel of each machine grants locks by itself.
     InitFlags::FUSE_POSIX_LOCKS,
     InitFlags::FUSE_FLOCK_LOCKS,
+    // For file handles, as in NFS exports and `open_by_handle_at(2)`.
     InitFlags::FUSE_EXPORT_SUPPORT,
+    // Several lookups and listings in one directory may run at the same time.
     InitFlags::FUSE_PARALLEL_DIROPS,
     // The command that writes also clears the setuid and setgid bits.
     InitFlags::FUSE_HANDLE_KILLPRIV,
@@ -177,9 +180,11 @@ impl Adapter {
 
     /// Record that a request has arrived, and create its context: the caller and the deadline.
     fn call(&self, request: &Request) -> Call {
-        // The mount tracks which directories and names the kernel has cached, and needs to know when a thread has
-        // processed a reply. The thread's next request proves that, unless the kernel sends the request asynchronously.
+        // The mount must know when a thread has processed a reply, and the thread's next request tells it. If the reply
+        // made the kernel move a directory, the node of the next request shows whether the move has succeeded.
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
+        // If the reply let the kernel cache a name, the cache time has begun by now. But an asynchronous request does
+        // not prove that: it may be older than the request that got the reply.
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
         {
@@ -195,14 +200,15 @@ impl Adapter {
         }
     }
 
-    /// How long a call of this thread waits for the cluster. With the option `hard`, which makes `outage` a `Some`,
-    /// there is no limit. The service manager is an exception: it must remain able to start the node, and to shut down.
+    /// How long a call of this thread waits for the cluster. With the option `hard`, there is no limit. The service
+    /// manager is an exception: it must remain able to start the node, and to shut down.
     fn timeout(&self, tid: u32) -> Duration {
-        match &self.mounted.outage {
-            Some(_) if !proc::is_service_manager(tid) => FOREVER,
-            Some(outage) if outage.is_on() => MANAGER_TIMEOUT,
-            _ => self.mounted.options.timeout,
+        // Only a mount with `hard` keeps track of outages.
+        let Some(outage) = &self.mounted.outage else { return self.mounted.options.timeout };
+        if !proc::is_service_manager(tid) {
+            return FOREVER;
         }
+        if outage.is_on() { MANAGER_TIMEOUT } else { self.mounted.options.timeout }
     }
 
     /// A future that waits until a read of this many bytes fits into the limit on all bytes that reads are fetching.
@@ -307,8 +313,9 @@ impl Adapter {
         });
     }
 
-    /// Poll a task once on this event loop, and leave the rest of it to the runtime. Before the event loop reads its
-    /// next request, it then checks the memory of the process, and may poll for that request.
+    /// Run a task on this event loop until it first has to wait, and leave the rest of it to the runtime. Then check
+    /// the memory of the process. If the kernel's next request is expected soon, the event loop may also poll for that
+    /// request instead of going to sleep.
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
         let is_answered = start(&self.mounted.runtime, Box::pin(task));
         if let Some(memory_limit) = &self.memory_limit {
@@ -335,7 +342,8 @@ impl Adapter {
         });
     }
 
-    /// As [`Adapter::run`], for a listing, whose task fills the reply entry by entry.
+    /// As [`Adapter::run`], for a listing, whose task fills the reply entry by entry. This does not test for the replay
+    /// process: a listing needs an open directory, and `opendir` is refused to that process.
     pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut reply: ReplyDirectory) {
         let call = self.call(request);
         let permit = match self.admit(&call, LISTING_BYTES) {
@@ -381,6 +389,8 @@ impl Adapter {
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
+            // The timeout does not limit the wait for the lock. It counts only from the signal, and only for a caller
+            // in another pid namespace, of which the mount cannot see whether it was killed.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

@@ -55,7 +55,8 @@ fn address_of_new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
     const SYS_RENAMEAT: libc::c_long = 38;
 
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
-    let path_argument = match call {
+    // The position of the new path among the call's arguments, counted from 0.
+    let path_position = match call {
         libc::SYS_mkdirat | libc::SYS_mknodat => 1,
         libc::SYS_openat if creates(arguments[2]) => 1,
         libc::SYS_symlinkat => 2,
@@ -74,5 +75,5 @@ fn address_of_new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
         #[cfg(not(target_arch = "x86_64"))]
         _ => return None,
     };
-    Some(arguments[path_argument])
+    Some(arguments[path_position])
 }

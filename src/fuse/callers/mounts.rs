@@ -1,7 +1,7 @@
 //! Reads which mounts a calling thread sees. A caller in a container has its own mount namespace, where parts of the
 //! tree may be bind-mounted, and other file systems may be mounted on directories of the tree.
 //!
-//! `tid` is the id of the caller, and `device` is the major and minor number of this keelfs mount.
+//! `tid` is the id of the caller, and `device` is the major and minor number of this keelfs mount (`None`: unknown).
 
 use super::UNKNOWN_THREAD;
 use crate::mount::table::{self, MountEntry};
@@ -19,12 +19,13 @@ fn directory_of(tid: u32) -> PathBuf {
     }
 }
 
-/// The caller's mount points within the file system with this device. See [`table::mount_points_in`].
+/// The places where something is mounted on the file system with this device, as the caller sees them. The paths begin
+/// at the root of that file system. See [`table::mount_points_in`].
 pub fn mount_points_in(tid: u32, device: Option<(u32, u32)>) -> Vec<PathBuf> {
     table::mount_points_in(device, &directory_of(tid))
 }
 
-/// Whether this inode is the root of one of the caller's mounts, such as a bind mount.
+/// Whether this inode is the root of one of the caller's mounts of this device, such as a bind mount.
 ///
 /// This causes no request to the keelfs mount, so it works while the cluster does not answer. But it blocks if the path
 /// to a mount point leads through another file system that does not answer.

@@ -75,6 +75,7 @@ impl Process {
     /// The process that had the id `pid` at the time `since`, if it still runs. A process that has started later has
     /// only reused the id. Blocks as [`Process::read`] does.
     pub fn still_running(pid: u32, since: Ticks) -> Option<Process> {
+        // A process id is also the id of a thread. Unlike `read`, `of_thread` handles the id 0 of other pid namespaces.
         Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
     }
 
@@ -88,14 +89,14 @@ impl Process {
         std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
     }
 
-    /// Whether this process was forked from `parent`, and has not called `execve` since.
+    /// Whether this process was forked from `parent`, has not called `execve` since, and still runs.
     ///
     /// The present parent need not be the process that forked: a daemon, whose first parent has ended, is adopted by
     /// another process. Only a real copy has its stack at the same address as its parent.
     pub fn is_copy_of(&self, parent: &Process) -> bool {
         let is_forked_from_parent = match (self.stack, parent.stack) {
             (Some(own), Some(of_parent)) => own == of_parent,
-            // Without the addresses, only a child of process 1 counts as adopted.
+            // Without the addresses, guess: process 1 adopts daemons, and any other parent has forked its child.
             _ => parent.pid != 1,
         };
         self.has_flag(StatFlags::PF_FORKNOEXEC) && is_forked_from_parent && !self.is_zombie

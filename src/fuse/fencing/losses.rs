@@ -129,6 +129,8 @@ impl Losses {
     fn import_earlier_markers(&self) -> Vec<Writers> {
         let mut still_queued = Vec::new();
         self.earlier.lock().retain(|marker| {
+            // A mount holds a lock on its marker while it runs. Test the lock before reading: if the mount has ended,
+            // the text is then its final one.
             let is_running = marker.is_locked();
             let mut record = self.record.lock();
             let writers = marker.read().map(|text| record.inherit(&text)).unwrap_or_default();
@@ -162,8 +164,9 @@ impl Losses {
         }
     }
 
-    /// Whether a sync by this thread must fail, even if its own program has lost nothing. This first waits until the
-    /// earlier mounts have sent or lost the program's changes. That wait has no time limit, so the caller must set one.
+    /// Whether a sync by this thread must fail because it may be meant for lost changes of another program: the second
+    /// and third rule of the module's table. This first waits until the earlier mounts have sent or lost the changes of
+    /// the thread's own program. That wait has no time limit, so the caller must set one.
     pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
         self.await_earlier(thread).await;
         self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
@@ -180,6 +183,7 @@ impl Losses {
     /// Whether any loss `concerns` the program of this thread. If so, the refusal is recorded and logged.
     async fn refuses(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
         let program = self.program_of(thread).await;
+        // An earlier mount may have ended or lost changes since the last check.
         self.import_earlier_markers();
         let is_concerned = self.record.lock().losses.iter().any(|loss| concerns(loss, &program));
         if !is_concerned {
@@ -242,6 +246,8 @@ impl Losses {
 
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
+        // The *leader* of a SID is the process that has called `setsid`. While it runs, all threads with the SID have
+        // the same program. Afterwards they may differ, so the result holds only for this thread.
         let key = match program.sid_with_leader() {
             Some(sid) => CallerKey { sid, thread: None },
             None => CallerKey { sid: proc::sid_of(thread), thread: Some(thread) },
@@ -264,8 +270,8 @@ impl Losses {
 /// exited, the running process stands in for it. This reads `/proc`, and so may block.
 fn running_writers(loss: &Loss) -> Vec<Process> {
     // `sid_of` returns 0 if it cannot find out the SID, so 0 identifies no writer.
-    let is_named = |sid| sid != 0 && loss.writers.sids.contains(&sid);
-    let members = proc::processes().filter(|pid| is_named(proc::sid_of(*pid))).filter_map(Process::read);
+    let is_writer_sid = |sid| sid != 0 && loss.writers.sids.contains(&sid);
+    let members = proc::processes().filter(|pid| is_writer_sid(proc::sid_of(*pid))).filter_map(Process::read);
     let mut writers = Vec::new();
     for member in members.filter(|member| !member.is_zombie) {
         let program = Program::of_thread(member.pid);
@@ -283,6 +289,7 @@ impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
         // `has_lost` has read the program before the change. If it is not remembered, the writer is unidentified.
         let program = self.known_program(thread).map(|known| known.program).unwrap_or_default();
+        // The first of a program's SIDs is the caller's own.
         let sid = program.sids().next();
         let mut queued = self.queued.lock();
         queued.changes += 1;

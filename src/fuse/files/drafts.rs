@@ -37,6 +37,7 @@ impl Drafts {
         // Nobody waits for the removal, so it may be retried for as long as a silent mount can keep its session.
         let deadline = Instant::now() + Duration::from_nanos(COURTESY_NS);
         let proxy = proxy.clone();
+        // The mount itself removes the draft, so there are no credentials of a caller. `Unlink` does not use any.
         runtime.spawn(async move { proxy.submit(Credentials::default(), unlink, Bytes::new(), deadline).await });
     }
 }

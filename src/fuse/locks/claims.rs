@@ -15,10 +15,10 @@ use super::indexes::Indexes;
 use super::{Claim, ClaimedLocks, LockTable, TableState};
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 
-/// The lock owner that holds a claim. Programs get their owner numbers from the kernel, which scrambles addresses to
-/// make them, and never uses this one.
+/// The lock owner under which the mount holds a claim. No program has this owner number: the kernel makes the numbers
+/// of programs by scrambling addresses, and never uses this one.
 pub const CLAIMANT: LockOwner = LockOwner::Posix(u64::MAX);
-/// The range of a claim.
+/// The range of a claim: up to the largest offset that a program can name, as offsets in `fcntl` are signed.
 pub const CLAIMED: LockRange = LockRange { start: 0, end: i64::MAX as u64 };
 pub const CLAIM_MODE: LockMode = LockMode::Exclusive;
 
@@ -47,12 +47,13 @@ impl LockTable {
         self.state.lock().claims.insert(ino, claim);
     }
 
-    /// Remove the record of the claim if no program of this mount needs it any more. Then this returns [`CLAIMANT`].
-    /// The caller must release that owner's lock in the cluster, and call [`LockTable::release_ended`].
+    /// If no program of this mount needs the claim any more, remove its record, and return its owner [`CLAIMANT`].
+    /// The caller must then release that owner's lock in the cluster, and call [`LockTable::release_ended`].
     pub fn take_unused_claim(&self, ino: Ino) -> Option<LockOwner> {
         let mut state = self.state.lock();
         let owner = state.take_unused_claim(ino)?;
-        state.release_started(ino, 1);
+        let released_owners = 1;
+        state.release_started(ino, released_owners);
         Some(owner)
     }
 

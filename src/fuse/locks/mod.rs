@@ -45,8 +45,9 @@ use tokio::sync::Notify;
 /// refusals a lock counts as *polled*: each further try begins with a query, and sends the command only if the lock is
 /// free.
 const POLLED_AFTER_REFUSALS: u32 = 10;
-/// Once a refused lock was found free, it counts as polled only after this many further refusals. Such a lock changes
-/// hands, and may be free only for a moment. A program that first sends a query would come too late each time.
+/// Once a refused lock was found free, it counts as polled only after this many further refusals. Such a lock passes
+/// from one holder to the next, and may be free only for a moment in between. If each try began with a query, the
+/// command after the query would come too late each time.
 const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
 /// The most locks whose refusals are counted. At this limit, all counts are cleared.
 const REFUSED_LOCKS_MAX: usize = 10_000;
@@ -80,7 +81,8 @@ struct TableState {
     entries: HashMap<Ino, Vec<LockEntry>>,
     /// The number of releases in progress, by inode.
     releasing: HashMap<Ino, usize>,
-    /// The number of requests that were granted so far, on any inode. Each grant is numbered with it.
+    /// The number of requests that were granted so far, on any inode. Each grant gets the new count as its number, so
+    /// that an unlock can tell the grants before it from later ones.
     grants: u64,
     /// The inodes that this mount has claimed, or may have claimed.
     claims: HashMap<Ino, Claim>,
@@ -134,6 +136,7 @@ impl LockTable {
         self.refusals_left.lock().get(&lock) == Some(&0)
     }
 
+    /// A try of this lock was refused, which brings the lock one refusal closer to counting as polled.
     pub(crate) fn note_refused(&self, lock: WantedLock) {
         let mut locks = self.refusals_left.lock();
         if locks.len() >= REFUSED_LOCKS_MAX {
@@ -143,7 +146,7 @@ impl LockTable {
         *left = left.saturating_sub(1);
     }
 
-    /// The lock was granted, or a query has found it free.
+    /// The lock was granted, or a query has found it free. See [`POLLED_AGAIN_AFTER_REFUSALS`].
     pub(crate) fn note_free(&self, lock: WantedLock) {
         if let Some(left) = self.refusals_left.lock().get_mut(&lock) {
             *left = POLLED_AGAIN_AFTER_REFUSALS;

@@ -49,12 +49,15 @@ impl LockTable {
             let is_closed = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
             let had_grants = state.take_granted(ino, is_closed);
             if had_grants {
-                state.release_started(ino, 1);
+                let released_owners = 1;
+                state.release_started(ino, released_owners);
                 return Begin::Reused;
             }
         }
 
-        // On a database's index, the mount claims the whole file, and keeps its programs' locks itself.
+        // An *index* is a file that the processes of a database share as memory. The mount *claims* such a file: it
+        // locks the whole file in the cluster, and keeps its programs' locks itself. An existing entry keeps the
+        // decision that was made for its first request.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -92,8 +95,10 @@ impl LockTable {
     pub fn must_release(&self, ino: Ino, requester: Requester, range: LockRange) -> bool {
         let mut state = self.state.lock();
         let entries = state.entries.get(&ino).into_iter().flatten();
-        let mut own = entries.filter(|entry| entry.requester.owner == requester.owner);
-        let is_in_use = own.any(|entry| entry.granted.is_any() || entry.pending > entry.abandoned);
+        let mut of_owner = entries.filter(|entry| entry.requester.owner == requester.owner);
+        // `pending` includes the abandoned requests.
+        let has_living_caller = |entry: &LockEntry| entry.pending > entry.abandoned;
+        let is_in_use = of_owner.any(|entry| entry.granted.is_any() || has_living_caller(entry));
         if is_in_use {
             state.abandoned_ended(ino, requester, Some(range));
         }
@@ -110,8 +115,8 @@ impl LockTable {
         self.state.lock().grants
     }
 
-    /// The owner has unlocked a range. `up_to` is what [`LockTable::grants`] returned before the unlock was sent. The
-    /// cluster may have made a later grant after the unlock, so later grants stay.
+    /// The owner has unlocked a range. `up_to` is what [`LockTable::grants`] returned before the unlock was sent. A
+    /// grant with a higher number stays recorded, because the cluster may have made that grant after the unlock.
     pub fn unlocked(&self, ino: Ino, owner: LockOwner, range: LockRange, up_to: u64) {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).into_iter().flatten();

@@ -102,7 +102,7 @@ pub struct Retry {
     pub time: Option<Duration>,
     /// `None`: neither `bg` nor `fg` was given.
     pub background: Option<bool>,
-    /// `_netdev`: the machine may boot before the cluster does.
+    /// `_netdev`: the mount is made at boot, when the cluster may not be running yet.
     pub at_boot: bool,
     /// `nofail`: it is no error if the mount does not exist yet.
     pub may_be_missing: bool,
@@ -272,6 +272,7 @@ pub enum BadOption {
 /// important ones.
 fn suggestion(option: &str) -> String {
     let distances = known().map(|known| (strsim::osa_distance(key(option), known), known));
+    // The distance counts typing errors. Tolerate one, and one more for every five characters of the name.
     let distance_max = 1 + key(option).len() / 5;
     match distances.min_by_key(|(distance, _)| *distance) {
         Some((distance, known)) if distance <= distance_max => format!("; did you mean '{known}'?"),
@@ -283,10 +284,12 @@ fn suggestion(option: &str) -> String {
 
 /// Split a text at its commas, except those in quotes, as in `context="system_u:object_r:tmp_t:s0:c1,c2"`.
 pub fn split(text: &str) -> Vec<String> {
-    let mut quoted = false;
+    let mut is_in_quotes = false;
     let at_comma = |c: char| {
-        quoted ^= c == '"';
-        c == ',' && !quoted
+        if c == '"' {
+            is_in_quotes = !is_in_quotes;
+        }
+        c == ',' && !is_in_quotes
     };
     text.split(at_comma).filter(|option| !option.is_empty()).map(str::to_owned).collect()
 }
@@ -301,7 +304,8 @@ impl MountOptions {
         let is_synchronous = last("sync") > last("async") || last("dirsync").is_some();
 
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
-        // Move the `allow_` options to the front, so that the others override them. The sort is stable.
+        // Move the `allow_` options to the front, so that the others override them: their key is `false`, which sorts
+        // before `true`. The sort is stable, so the order is otherwise kept.
         options.sort_by_key(|option| !option.starts_with("allow_"));
         for option in options {
             self.set(option)?;
@@ -429,7 +433,7 @@ impl MountOptions {
             }
             ("metrics", _) => {
                 let expected = Expected("an address or a known host name, and a port, as in metrics=127.0.0.1:9700");
-                // Prefer an IPv4 address, if the name has several.
+                // If the name has several addresses, prefer one of IPv4: its key `false` is less than `true`.
                 let found = value.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
                 self.metrics = Some(found.ok_or(expected)?);
             }

@@ -28,7 +28,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// The inode of a number that the kernel has sent.
+    /// The inode for a number that the kernel has sent. The two numbers are usually equal; [`Mounted::ino`] has the
+    /// exceptions.
     pub fn ino(&self, number: INodeNo) -> Ino {
         self.mounted.ino(number)
     }
@@ -37,15 +38,17 @@ impl Call {
     /// another directory may be at its path by now.
     pub async fn current_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let root = &self.mounted.root;
-        if number != INodeNo::ROOT || root.path.is_empty() {
+        let mounts_whole_tree = root.path.is_empty();
+        if number != INodeNo::ROOT || mounts_whole_tree {
             return Ok(self.ino(number));
         }
 
         let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
-        let mut at = Ino::ROOT;
+        // Follow the path of the mounted directory, from the root of the whole tree.
+        let mut directory = Ino::ROOT;
         for name in &root.path {
-            match self.ask(ask::lookup(at, name.clone())).await {
-                Ok(found) if found.kind == FileKind::Directory => at = found.ino,
+            match self.ask(ask::lookup(directory, name.clone())).await {
+                Ok(found) if found.kind == FileKind::Directory => directory = found.ino,
                 // No directory is at the path any more, so keep the former root.
                 Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                     let message = format!(
@@ -59,11 +62,11 @@ impl Call {
             }
         }
 
-        let is_replaced = root.set(at);
+        let is_replaced = root.set(directory);
         if is_replaced {
             tracing::warn!("the mounted directory {} was replaced: the mount shows the new one", path());
         }
-        Ok(at)
+        Ok(directory)
     }
 
     pub fn proxy(&self) -> &Proxy {
@@ -81,6 +84,7 @@ impl Call {
     /// Submit a command without a body, unless the caller is fenced. Unlike [`Call::submit`], this returns the failure
     /// itself, for operations that handle some refusals.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
+        // `None`: the change goes through no open file.
         self.submit_unless_fenced(None, command, Bytes::new()).await
     }
 
@@ -155,7 +159,8 @@ impl Call {
     }
 }
 
-/// Extract the value that the caller expects from an answer or a reply.
+/// Extract the value that the caller expects from the answer to a query, or from the reply to a command. This fails
+/// only for a result of another type, which gets the same error number for a command as for a query.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
     ask::typed(result).map_err(|failure| of_failure(&failure, CallKind::Query))
 }

@@ -44,6 +44,7 @@ pub struct Entry {
     pub query: Option<Query>,
     /// Counts the kernel's reference to the inode, which keeps the cluster from deleting an orphan.
     pub lookup: LookupGuard,
+    /// The kernel may cache the name that leads to the inode. See [`Call::after_lookup`].
     pub may_cache_name: bool,
     pub caller: Caller,
 }
@@ -105,7 +106,8 @@ impl Call {
             },
         };
 
-        // If the directory is removed, the mount must have the kernel drop each name that it has looked up there.
+        // If the directory is removed later, the mount tells the kernel to drop each name that the kernel has looked up
+        // there. So record the name.
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
         let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
@@ -156,6 +158,7 @@ impl Call {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.handles().count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
         Ok(Entry {
+            // The purpose is known only if the kernel asks for the attributes of an open file, to seek or to read.
             attributes: self.prepare_reply(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
@@ -198,7 +201,8 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.handles().set_named(ino);
         let entry = self.new_entry(&location, linked).await?;
-        // The kernel takes the attributes in the reply to a link even after newer replies, so newer ones must wait.
+        // The kernel never discards the attributes in the reply to a link, even if it has processed newer replies
+        // meanwhile. So replies with newer attributes must wait until the caller has processed this one.
         self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
@@ -223,6 +227,7 @@ impl Call {
         loop {
             let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
+            // `run_unlink` awaits the command, and keeps the kernel's link count right if the inode has other names.
             let removed = self.run_unlink(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
             match removed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
@@ -255,7 +260,8 @@ impl Call {
                 self.check_remove(to.parent, at_target).await?;
             }
 
-            // Report a recent close of the file before its rename, or watchers would be told twice of its new name.
+            // Other mounts get inotify events for the close of a written file, and for its rename. If a recent close
+            // were reported after the rename, their watchers would get both events for the new name.
             self.mounted.files.closes().before_rename(moved.ino).await;
 
             // The cluster compares the target with what was seen there: an inode, or a free name. `NoReplace` needs no
@@ -269,6 +275,7 @@ impl Call {
                 moved: Some(moved.ino),
                 replaced: compares_target.then_some(seen_at_target),
             };
+            // Unless the two names are exchanged, an inode at the target loses its name, as by an unlink.
             let renamed = match &at_target {
                 Some(replaced) if !is_exchange => self.run_unlink(replaced, self.try_submit(command)).await,
                 _ => self.try_submit(command).await,
@@ -330,6 +337,7 @@ impl Call {
                 self.note_name_for_locks(made.ino, &location);
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
+                // A new file counts as written, so that its close is reported to watchers even if it stays empty.
                 self.handles().note_written(made.ino);
                 Ok(Created { entry: self.new_entry(&location, made).await?, flags, open })
             }
@@ -361,12 +369,13 @@ impl Call {
         Ok(opened)
     }
 
-    /// Count an open, and then read the attributes, or truncate the file for `O_TRUNC`. In this order, an inode that is
-    /// found to exist can no longer be deleted.
+    /// Count an open, and then read the attributes, or truncate the file if the flags have `O_TRUNC`. The count comes
+    /// first, so that the cluster cannot delete the inode after the mount has found that it exists.
     async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
-        // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path
-        // at most twice, so otherwise an open of a file that others keep replacing could fail with ESTALE.
+        // The link count is not checked, so a file that has lost its name since the kernel's lookup is opened too.
+        // ESTALE would make the kernel resolve the path again, but only once. An open of a file that others keep
+        // replacing could then fail.
         let attributes = match flags & libc::O_TRUNC {
             0 => self.attributes(ino).await?,
             _ => {

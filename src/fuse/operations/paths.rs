@@ -40,7 +40,7 @@ impl Call {
             return;
         }
 
-        // The futures below are boxed, because most requests do not need them.
+        // Record the directory's new attributes, and then ask whether the kernel already has their permissions.
         let kernel_has_permissions = self.inodes().note_attributes_then(parent, |inode| inode.has_known_permissions());
         let has_lease = self.proxy().has_lease();
 
@@ -48,6 +48,7 @@ impl Call {
         // name, so all names must expire.
         if !kernel_has_permissions {
             let all = names.grants().in_directory(parent.ino);
+            // Such futures are boxed in this file, because most requests do not need them.
             return Box::pin(names.wait_until_ended(all)).await;
         }
 
@@ -81,9 +82,10 @@ impl Call {
     /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
     pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
-        // The mount takes a sleep of the caller as proof that it has processed the reply. So the name may not be cached
-        // if the caller can also sleep before that, as at the first lookup of an inode. Ask that now: after
-        // `note_lookup` below, the lookup no longer seems to be the first.
+        // The mount takes a sleep of the caller as proof that the caller has processed the reply. So the name may not
+        // be cached if the caller can also sleep before that, as at the first lookup of an inode, or for an inode of
+        // which the mount has no record. Ask that now: after `note_lookup` below, the lookup no longer seems to be the
+        // first.
         let may_sleep = found.is_some_and(|found| {
             let is_open = self.is_open(found);
             self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)).unwrap_or(true)
@@ -94,8 +96,8 @@ impl Call {
             let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
             if !has_stable_name {
                 if found.kind == FileKind::Directory {
-                    // The kernel may be about to move the directory to this name. A late reply for its old name would
-                    // then give its cache time to the new name.
+                    // The kernel allows a directory only one name, so it may be about to move its cached old name here.
+                    // A late reply to a lookup of the old name would then let the kernel cache the new name.
                     let old = names.grants().elsewhere(found.ino, &at);
                     Box::pin(names.wait_until_ended(old)).await;
                 }
@@ -151,7 +153,8 @@ impl Call {
     /// moves its cached name, if the change is a rename.
     async fn follow_kernel(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
-        // A late reply to an earlier lookup would give its cache time to the changed name, so wait for those replies.
+        // A late reply to an earlier lookup would let the kernel cache the name for another 40 ms after this change. So
+        // wait until those replies are processed.
         names.wait_until_processed(ids.clone()).await;
 
         // The kernel gives the remaining cache time of a renamed name to the new name, which therefore needs a grant.
@@ -168,8 +171,8 @@ impl Call {
             }
         }
 
-        // The kernel may know a moved directory under several node ids, and updates the names under only one of them.
-        // So the grants in such a directory must stay until they expire.
+        // A name's parent may have been moved by another mount. The kernel may then know that parent under several FUSE
+        // node ids, and updates the names under only one of them. So the grants there stay until they expire.
         ids.retain(|id| self.has_one_node(id.parent));
         names.end_with_reply(ids, self.caller());
     }
@@ -186,6 +189,8 @@ impl Call {
     async fn may_cache(&self, names: &CachedNames, id: GrantId) -> bool {
         let Some(name) = names.grants().get(id).cloned() else { return false };
         let parent = name.at.parent;
+        // No name is cached that leads to `.snapshots`, or lies below it. (An *alias* is the kernel's number for an
+        // inode there.) Nor is a name in a *contended* directory, where a change has lately had to wait for a name.
         let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
         if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
             return false;
@@ -199,7 +204,8 @@ impl Call {
             return false;
         }
 
-        // Under a lease, the proxy drops a cached answer as soon as it hears of a change that touches the answer.
+        // Under a lease, the proxy drops a cached answer as soon as it hears of a change that touches the answer. So if
+        // the proxy still has the answer to this lookup, the mount has heard of no change of the name.
         let is_unchanged = self.proxy().has_lease() && self.cached(&lookup(&name.at)).is_some();
         is_unchanged && self.is_right(&name).await
     }

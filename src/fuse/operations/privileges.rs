@@ -63,6 +63,8 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
+        // While a truncation that may extend the file is running, the kernel discards other replies about the inode.
+        // The guard `_resize` records that state for the other requests, until this function returns.
         let may_extend = changes.size.is_some_and(|size| size > 0);
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
@@ -75,12 +77,14 @@ impl Call {
         let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
 
         // Before a write that must drop privileges, FUSE sends a request without any changes. For that request and for
-        // a truncation, the thread's own rights decide whether the bits are dropped.
+        // a truncation, the kernel's decision `keeps_setuid` is not enough: a root must also have the right itself.
         let precedes_write = changes == AttributeChanges::default();
         let mut call = self.into_writer(keeps_setuid);
         if precedes_write || changes.size.is_some() {
             call = call.into_checked_writer();
         }
+        // The calls above have turned a root who may not keep the bits into `NOBODY`. A request without changes drops
+        // nothing by itself, so drop the bits with a separate command.
         let must_drop_bits = call.credentials.uid == NOBODY;
         if precedes_write && must_drop_bits {
             call.drop_set_id_bits(ino).await?;

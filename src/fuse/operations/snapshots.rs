@@ -47,10 +47,11 @@ impl Call {
         let live = self.cluster_attributes(directory).await?;
         let is_owner_or_root = uid == live.uid || uid == 0;
         let others_may_write = live.mode & 0o022 != 0;
-        // If only the owner may open `.snapshots`, it is useless to other users. In a directory that they may write to,
-        // it would even keep them from using the name.
+        // If only the owner may open `.snapshots`, it is useless to other users. In a directory that these users may
+        // write to, the made-up entry would even keep them from creating a real one of that name.
         let is_in_the_way = access == SnapshotAccess::Owner && !is_owner_or_root && others_may_write;
-        // The kernel refuses to create a name that a lookup has found. So read the caller's system call from `/proc`.
+        // The kernel refuses to create a name that a lookup has found. So the lookup must find nothing if the caller
+        // is about to create `.snapshots`. The request does not say so, but `/proc` shows the caller's system call.
         let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
         let is_being_created = created_name.is_some_and(|name| name == SNAPSHOTS);
         if is_in_the_way || is_being_created {
@@ -70,19 +71,21 @@ impl Call {
         } else {
             typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
         };
-        let shown = shown(parent, found);
-        if is_hidden(&shown) {
+        let attributes = for_kernel(parent, found);
+        if is_hidden(&attributes) {
             return Err(Errno::ENOENT);
         }
-        let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await?;
+        let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
+        // An entry with a query lets the kernel cache the attributes, which never change in a snapshot. For an alias,
+        // the reply does not look for the query's answer, so it does not matter whether the query was run above.
         Ok(Entry { query: Some(query), ..entry })
     }
 
     /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. The kernel
-    /// has checked only the live directories above it, whose permissions may have been stricter then.
+    /// has checked only the live directories above it. In the snapshot, these may have stricter permissions.
     ///
-    /// A parent is *closed* if the caller may not search it. A parent that was closed then, and still is, does not
-    /// count: the caller has evidently got past it, through a bind mount.
+    /// A parent is *closed* if the caller may not search it. A parent that is closed in the snapshot does not count if
+    /// the live parent is closed too: the caller has evidently got past that parent, through a bind mount.
     async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -95,7 +98,8 @@ impl Call {
         if closed_then.is_subset(&closed_now) { Ok(()) } else { Err(Errno::EACCES) }
     }
 
-    /// The live numbers of the directories above this one, within the mount, that the caller may not search.
+    /// The directories above this one, within the mount, that the caller may not search. Each is named by its live
+    /// inode, so that the result for a snapshot can be compared with that for the live tree.
     async fn closed_parents(&self, mut directory: Ino) -> Result<HashSet<Ino>, Errno> {
         let mut closed = HashSet::new();
         while ![self.mounted.root.ino(), Ino::ROOT].contains(&directory.live()) {
@@ -113,11 +117,11 @@ impl Call {
 
     /// The reply to a lookup that has found this alias. `EOVERFLOW`: the alias's number, which is a hash, already
     /// stands for another inode.
-    async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
-        // The mount remembers an alias while a lookup of it is counted. This guard counts one until `entry` has done
-        // so.
-        let _recorded = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
-        self.entry(shown).await
+    async fn alias_entry(&self, alias: Alias, attributes: Attributes) -> Result<Entry, Errno> {
+        // The mount remembers an alias only while it counts a reference to the alias. `entry` counts the kernel's
+        // reference. Until then, this guard holds a temporary one.
+        let _reference = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
+        self.entry(attributes).await
     }
 
     /// Answer a query about an alias, with the numbers that the kernel knows.
@@ -138,7 +142,7 @@ impl Call {
                     .filter(|name| name.strip_suffix(b"\0") != Some(CAPABILITIES));
                 Ok(Answer::Bytes(kept.flatten().copied().collect()))
             }
-            query => Ok(self.query_proxy(query).await?.map_attributes(|found| shown(alias, found))),
+            query => Ok(self.query_proxy(query).await?.map_attributes(|found| for_kernel(alias, found))),
         }
     }
 
@@ -155,9 +159,10 @@ impl Call {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
                     name: snapshot.name,
                     cookie: snapshot.index.0,
-                    attributes: shown(alias, snapshot.directory),
+                    attributes: for_kernel(alias, snapshot.directory),
                 };
                 let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
+                // A listing leaves out the entries whose cookies are `end` or higher. `u64::MAX` leaves out none.
                 Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
             }
             Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
@@ -174,7 +179,7 @@ impl Call {
         if alias.is_snapshots_directory() {
             return None;
         }
-        Some(answer.map(|answer| answer.map_attributes(|found| shown(alias, found))))
+        Some(answer.map(|answer| answer.map_attributes(|found| for_kernel(alias, found))))
     }
 
     /// The number in the cluster of an inode that the kernel knows.
@@ -183,8 +188,8 @@ impl Call {
     }
 
     /// The live inode that a request changes, or in which it creates a name. If that is `.snapshots` itself, a real
-    /// directory is created in its place: `rsync` and `git` take `.snapshots` for the directory that they wanted to
-    /// create.
+    /// directory is created in its place: `rsync` and `git` mistake the made-up `.snapshots` for a directory that they
+    /// wanted to create, and go on to change it.
     pub async fn ino_to_change(&self, number: INodeNo) -> Result<Ino, Errno> {
         if let Some(alias) = self.handles().alias(self.ino(number))
             && alias.is_snapshots_directory()
@@ -199,7 +204,8 @@ impl Call {
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
-        // The kernel takes the request for a change of the alias, and will not update its names in the real directory.
+        // The kernel believes that the request changes the alias. So it will not update the names that it has cached in
+        // the real directory, and those names must expire first.
         self.before_hidden_change(real).await;
         Ok(real)
     }
@@ -207,8 +213,9 @@ impl Call {
     /// The real directory that has taken the place of this `.snapshots`, for programs that still have the alias open.
     /// `None`: there is no such directory, or the alias is not `.snapshots` itself.
     ///
-    /// The kernel has checked the permissions of the alias, and not those of the real directory. So all callers but its
-    /// owner and root get `ESTALE`, which makes the kernel look the name up again.
+    /// The kernel has checked the permissions of the alias, and not those of the real directory. So only root and the
+    /// real directory's owner get the directory, and only if they may write to it. All other callers get `ESTALE`,
+    /// which makes the kernel look the name up again.
     pub(super) async fn real_directory(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
         if !alias.is_snapshots_directory() {
             return Ok(None);
@@ -226,14 +233,16 @@ impl Call {
         Ok(Some(real.ino))
     }
 
-    /// Create a real directory `.snapshots`. It gets the mode and the owner that the alias has shown, because a program
-    /// that has seen the wanted values there will not set them again.
+    /// Create a real directory `.snapshots`. As far as possible, it gets the mode and the owner that the alias has
+    /// shown, because a program that has seen the wanted values there will not set them again.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
-        let above = self.cluster_attributes(parent).await?;
+        let parent_attributes = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
-        self.check_access(&above, WRITE | EXECUTE).await?;
+        self.check_access(&parent_attributes, WRITE | EXECUTE).await?;
 
-        let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(above);
+        let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(parent_attributes);
+        // With `snapshots=all`, the alias has the write bits of its parent. The umask keeps the real directory from
+        // becoming writable for everybody, unless the parent has a default ACL, which replaces the umask.
         let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 };
         let real: Attributes = match self.submit(make).await {
             Err(Errno::EEXIST) => return Ok(()),
@@ -272,6 +281,8 @@ impl Call {
     fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
         let access = self.mounted.options.snapshots;
         let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
+        // Add the rights to list and to search to the live directory's mode. Then keep only the bits of those who may
+        // enter: everybody, or the owner `uid`.
         let mode = (live.mode | 0o555) & allowed_bits;
         let uid = if access == SnapshotAccess::Root { 0 } else { live.uid };
         Attributes { ino: Alias::of_snapshots_directory(live.ino).number(), uid, mode, nlink: 1, ..live }
@@ -279,13 +290,13 @@ impl Call {
 }
 
 /// The attributes that the kernel gets for an inode of a snapshot: with an alias as its number, and without set-ID
-/// bits. `from`: any alias within the same `.snapshots`.
-fn shown(from: Alias, found: Attributes) -> Attributes {
+/// bits unless it is a directory. `from`: any alias within the same `.snapshots`.
+fn for_kernel(from: Alias, found: Attributes) -> Attributes {
     let privileges = if found.kind == FileKind::Directory { 0 } else { libc::S_ISUID | libc::S_ISGID };
     Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }
 }
 
 /// Whether this is a device in a snapshot, which lookups and listings leave out.
-pub(super) fn is_hidden(shown: &Attributes) -> bool {
-    is_alias(shown.ino) && matches!(shown.kind, FileKind::CharDevice | FileKind::BlockDevice)
+pub(super) fn is_hidden(attributes: &Attributes) -> bool {
+    is_alias(attributes.ino) && matches!(attributes.kind, FileKind::CharDevice | FileKind::BlockDevice)
 }

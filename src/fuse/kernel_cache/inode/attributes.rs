@@ -28,13 +28,16 @@ impl KernelInode {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
+        // The kernel may accept the reply, and so may get this size.
         self.size.upper_bound = self.size.upper_bound.max(new.size);
 
         // Protect a reply that the kernel needs, during the delay and until the caller has processed it.
         let needs_reply = self.needs_reply();
         let delay_until = if needs_reply { self.replies.invalidating.until(caller) } else { None };
         if needs_reply {
+            // The kernel's copy is outdated in more than its times.
             self.lower_steadiness(Steadiness::Unsteady);
+            // `accepted` holds the attributes that the mount has expected in the copy until now.
             self.has_new_permissions |= self.accepted.permissions != new.permissions;
             let delay = delay_until.map_or(Duration::ZERO, |until| until - self.now);
             self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
@@ -43,9 +46,10 @@ impl KernelInode {
         // The lower bound of the kernel's size in case it discards the reply. `accept` overwrites the present bound.
         let lower_bound_if_discarded = self.size.lower_bound.min(new.size);
 
-        // A reply that the kernel needs counts as accepted only if nothing is known to discard it.
+        // A reply that the kernel needs counts as accepted only if nothing is known to discard it. Any other reply
+        // always counts as accepted: a discard can at worst leave a smaller size in the copy.
         let may_be_discarded = is_discarded || delay_until.is_some();
-        let is_accepted = !needs_reply || !may_be_discarded;
+        let is_accepted = if needs_reply { !may_be_discarded } else { true };
         if is_accepted {
             self.accept(&newest);
         }
@@ -59,14 +63,17 @@ impl KernelInode {
     /// Record that a reply contains these attributes, and mark them as settled or steady if their time has come.
     /// Returns whether they are settled, and no cached page is outdated.
     ///
-    /// `drops_acls`: the request is one for attributes, before which the kernel drops its cached ACLs, and no lookup.
-    /// Only such a request can settle the attributes, because an older ACL could otherwise be cached with them.
+    /// `drops_acls`: the request asks for the attributes themselves, and is not a lookup. Before such a request, the
+    /// kernel drops its cached ACLs of the inode. Only such a request can settle the attributes, because an older ACL
+    /// could otherwise be cached with them.
     pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
 
-        // `SETTLE_TIME` counts from the first reply that the kernel cannot have discarded: nothing else was in flight.
+        // `SETTLE_TIME` counts from the first reply that the kernel cannot have discarded, because no older attributes,
+        // no notification and no reply to a write were in flight. `sent` is the time of that reply, and is cleared when
+        // any attribute changes. `steady_sent` is the same, but survives a change of only the times.
         let discarding = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
         let is_undisturbed = discarding.iter().all(|replies| replies.until(caller).is_none());
         if is_undisturbed && !self.needs_reply() {
@@ -79,7 +86,7 @@ impl KernelInode {
             self.size.upper_bound = self.accepted.size;
         }
 
-        // A request for attributes also proves that the kernel has created its own inode.
+        // A request for attributes also proves that the inode exists in the kernel, so that notifications reach it.
         self.caching.is_created |= drops_acls;
 
         // The attributes become steady after the same time, but a change of the times does not restart that wait.
@@ -105,7 +112,8 @@ impl KernelInode {
         Some(lease_end)
     }
 
-    /// Whether the kernel may still have an older mode or owner, so that the mount must repeat its permission checks.
+    /// Whether the kernel may still have an older mode or owner, so that the mount must repeat the kernel's permission
+    /// checks. `has_new_permissions` is never cleared; the steadiness tells whether the kernel has caught up since.
     pub fn needs_recheck(&self) -> bool {
         self.has_new_permissions && self.caching.steadiness == Steadiness::Unsteady
     }

@@ -58,8 +58,10 @@ pub struct Unprocessed {
 impl Unprocessed {
     /// This thread gets a reply, and will have processed it within this time.
     pub fn add(&mut self, tid: u32, now: Instant, time: Duration) {
-        let is_only_thread = self.tid == tid || self.until.is_none_or(|until| until <= now);
+        let are_earlier_processed = self.until.is_none_or(|until| until <= now);
+        let is_only_thread = self.tid == tid || are_earlier_processed;
         self.tid = if is_only_thread { tid } else { UNKNOWN_THREAD };
+        // `None` is less than any time.
         self.until = self.until.max(Some(now + time));
     }
 

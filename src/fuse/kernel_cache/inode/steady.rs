@@ -20,12 +20,15 @@ impl KernelInode {
     /// When the mount later ends that caching, the kernel discards the replies that it has not processed yet. With
     /// steady attributes that is harmless, because those replies bring nothing decisive.
     pub fn is_steady(&self, replied: &Attributes, caller: Caller) -> bool {
-        // An unprocessed reply that the kernel never discards, as to `chmod`, could still bring older attributes back.
+        // The kernel must have created its inode, or the notification that ends the caching could have no effect.
+        // And no *unconditional* reply may be unprocessed: the kernel never discards such a reply, as to `chmod`, so
+        // it could still bring older attributes back.
         let kernel_is_current = self.caching.is_created
             && self.caching.steadiness == Steadiness::Steady
             && !self.awaits_unconditional(caller);
-        // No attribute shows whether a cached ACL is current. And the mount must see a request from each thread that
-        // reads the cached pages of a changing file.
+        // With a cached ACL, steady attributes prove too little: none of them shows whether the ACL is current. With
+        // cached pages, the mount must know which threads may be reading the pages when the file changes. It learns
+        // that from their requests for the attributes.
         let has_acl_or_pages = self.may_have_acl() || self.uses_pages();
         // Only the next request for a moved directory's attributes tells the mount that the kernel has followed the
         // move.
@@ -38,7 +41,8 @@ impl KernelInode {
         self.caching.acl_reads = self.caching.acl_reads.saturating_add(1);
     }
 
-    /// A request that [`KernelInode::begin_acl_read`] has counted has found no ACL.
+    /// A request that [`KernelInode::begin_acl_read`] has counted has found no ACL. A request that finds one stays
+    /// counted, because the kernel keeps that ACL in its cache.
     pub fn end_empty_acl_read(&mut self) {
         self.caching.acl_reads = self.caching.acl_reads.saturating_sub(1);
     }
@@ -51,7 +55,7 @@ impl KernelInode {
     /// Adjust the steadiness to a write of this mount, after which the kernel itself raises its size to `end`.
     ///
     /// If `end` lies beyond the newest size, the kernel's size becomes too large. If `end` is the newest size, and the
-    /// kernel lacked only that size, the attributes are steady again.
+    /// kernel lacked only that size ([`Steadiness::Grown`]), the attributes are steady again.
     pub fn adjust_steadiness_to_write(&mut self, end: u64) {
         let size = DecisiveAttributes::of(&self.newest).size;
         if end > size {
@@ -86,6 +90,7 @@ impl KernelInode {
             return;
         }
         let has_only_grown = new.size > old.size && new.permissions == old.permissions && new.nlink == old.nlink;
+        // `Grown` says that the kernel lacks nothing but the size. That is untrue if the kernel lacked more before.
         let was_unsteady = self.caching.steadiness == Steadiness::Unsteady;
         self.lower_steadiness(if has_only_grown && !was_unsteady { Steadiness::Grown } else { Steadiness::Unsteady });
     }

@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The limit of grants. A mount cannot answer so many lookups within the cache time of a name.
+/// The limit of grants. It is more than the number of lookups that a mount can answer within the cache time of a name.
 const GRANTS_MAX: usize = 10_000;
 
 /// What a reply has let the kernel cache.
@@ -175,7 +175,8 @@ impl NameGrants {
         }
     }
 
-    /// Forget the names that have expired by this tick of the kernel's clock.
+    /// Remove the grants that have expired. The kernel expires names only at the ticks of its timer, which can be late.
+    /// So this takes the time of the last tick, and not the present time.
     pub fn expire(&mut self, last_tick: Duration) {
         while let Some(&(_, id)) = self.by_expiry.first().filter(|(expires, _)| *expires <= last_tick) {
             self.by_expiry.pop_first();
@@ -193,6 +194,8 @@ impl NameGrants {
         id
     }
 
+    /// Record the reply that this thread is about to get. That overwrites no earlier reply to the thread, because
+    /// [`NameGrants::note_request`] has removed the earlier one when the present request arrived.
     fn expect_reply(&mut self, requester: Requester, effect: Effect) {
         self.replies.insert(requester.thread.tid, Reply { requester, is_sent: false, effect });
     }
@@ -217,6 +220,7 @@ impl NameGrants {
         self.grants.get(&id).is_some_and(|grant| grant.expires.is_none())
     }
 
+    /// Whether nothing is left to track: no grant, and no reply that may be unprocessed.
     pub fn is_empty(&self) -> bool {
         self.grants.is_empty() && self.replies.is_empty()
     }
@@ -249,8 +253,8 @@ impl NameGrants {
         ids
     }
 
-    /// The threads whose reply was sent, but may be unprocessed. Only replies that begin or end a grant count for which
-    /// `is_wanted` holds.
+    /// The threads whose reply was sent, but may be unprocessed. A reply counts only if it begins or ends a grant for
+    /// which `is_wanted` returns true.
     pub fn unprocessed(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
         let is_about_wanted = |reply: &&Reply| match &reply.effect {
             Effect::Caches(id) => is_wanted(id),

@@ -23,7 +23,8 @@ const PAUSE_TIME: Duration = Duration::from_secs(5);
 /// Remembers recent lookups and changes, to cache only names that are in use and that no other client changes.
 #[derive(Default)]
 pub struct Policy {
-    /// The names that were looked up within [`REUSE_TIME`], each as a hash of the parent and the name.
+    /// The names that were looked up within [`REUSE_TIME`], each as a hash of the parent and the name. A collision only
+    /// makes a name seem reused.
     looked_up: Expiring<u64, ()>,
     /// The inodes that other clients have changed within [`QUIET_TIME`].
     changed_by_others: Expiring<Ino, ()>,
@@ -48,7 +49,7 @@ impl Policy {
 
         let is_quiet = |ino| self.changed_by_others.get_at(&ino, now).is_none();
         let are_both_quiet = is_quiet(at.parent) && found.is_none_or(is_quiet);
-        let is_paused = self.paused_until > Some(now);
+        let is_paused = self.paused_until.is_some_and(|until| now < until);
         are_both_quiet && !is_paused && !self.is_contended(at.parent, now)
     }
 
@@ -68,7 +69,10 @@ impl Policy {
     /// Record that somebody has been waiting for a name since `begun`. A second wait soon after the first pauses all
     /// caching. Waits that overlap count as one.
     pub fn note_wait(&mut self, begun: Instant, now: Instant) {
-        let is_second_wait = self.last_wait_end.is_some_and(|last| last < begun && begun < last + PAUSE_TIME);
+        let is_second_wait = self.last_wait_end.is_some_and(|last_end| {
+            let overlaps_last = begun <= last_end;
+            !overlaps_last && begun < last_end + PAUSE_TIME
+        });
         if is_second_wait {
             self.paused_until = Some(now + PAUSE_TIME);
         }
