@@ -118,7 +118,8 @@ impl State {
     /// Find whether an inode has a path through the directory `under`, and some of its paths, beginning with the first
     /// such path. Every inode is within itself and within the root, even without a name.
     fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
-        let mut found = PathsWithin { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
+        let are_all_within = ino == under || under == Ino::ROOT;
+        let mut found = PathsWithin { is_within: are_all_within, paths: Vec::new() };
         if ino == Ino::ROOT {
             found.paths.push(Bytes::from_static(b"/"));
             return found;
@@ -127,20 +128,19 @@ impl State {
             // Walk up to the root, and see whether the walk passes `under`.
             let mut names = vec![name];
             let mut at = parent;
-            // Once the inode is known to be within `under`, its further names count too, wherever they are.
-            let mut counts_as_within = found.is_within || at == under;
+            let mut is_within = are_all_within || at == under;
             while at != Ino::ROOT && names.len() < LEVELS_MAX {
                 let Some((above, directory_name)) = self.links_of(at).next() else { break };
                 names.push(directory_name);
                 at = above;
-                counts_as_within |= at == under;
+                is_within |= at == under;
             }
             tally.steps = tally.steps.saturating_add(names.len());
-            found.is_within |= counts_as_within;
+            found.is_within |= is_within;
 
             let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
             let is_usable = at == Ino::ROOT && path.len() <= PATH_BYTES_MAX;
-            if counts_as_within && is_usable && found.paths.len() < PATHS_MAX {
+            if is_within && is_usable && found.paths.len() < PATHS_MAX {
                 found.paths.push(path);
             }
         }

@@ -44,6 +44,7 @@ fn locks_are_listed_below_a_directory_under_all_names_there() {
     for limit in [1, 2, 1000] {
         assert_eq!(fs.locked(Ino::ROOT, limit), all);
     }
+    assert_eq!(fs.locked(a, 1000), [entry(shared, &["/a/x"], 2)]);
     assert_eq!(fs.locked(b, 1000), [entry(shared, &["/b/y"], 2)]);
     assert_eq!(fs.locked(deleted, 1000), [entry(deleted, &[], 1)]);
 }
