@@ -59,8 +59,12 @@ impl State {
         }
     }
 
-    /// Take over the index and the times of an entry. Cluster time never falls. `clock` is the leader's wall clock as
-    /// it is, and `wall` is the time that changed files get, which is adjusted so that it normally rises.
+    /// Take over the index and the times of an entry. The state has three times:
+    ///
+    /// * `cluster` is the cluster time, which never falls.
+    /// * `clock` is the leader's wall clock, which may jump in either direction.
+    /// * `wall` is the time that changed files get. It follows `clock`, but rises with each entry, unless the leader's
+    ///   clock was set far back.
     fn advance(&mut self, stamp: Stamp) {
         self.applied = stamp.index;
         self.cluster = self.cluster.max(stamp.cluster);
@@ -97,9 +101,10 @@ impl State {
             Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
             Command::Tick => Ok(Reply::Done),
             Command::Node(command) => self.apply_node_command(entry, command),
-            Command::Snapshot(inner) if command.is_for_nodes() => {
+            // The leader proposes some snapshot commands itself. The others come from clients, and need a session.
+            Command::Snapshot(snapshot_command) if command.is_for_nodes() => {
                 self.check_body_and_format(command, body_length)?;
-                self.apply_snapshot_command(entry, inner)
+                self.apply_snapshot_command(entry, snapshot_command)
             }
             // All other commands need a session.
             _ => Err(Refusal::SessionEnded),
@@ -107,7 +112,7 @@ impl State {
     }
 
     fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
-        // The kept results of a mount outlast the expiry of its session.
+        // When the session of a mount expires, its results are still kept, so a repeated request can be answered.
         if let Some(ended) = self.outages.ended.get(&request.session) {
             return self.outcome_after_end(ended, request);
         }
@@ -140,8 +145,9 @@ impl State {
         // A quota may have refused the command only because delegations have reserved space in it. Then these
         // delegations are recalled, and the result is not kept either.
         self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
-        // The same holds for a refused lock, if the conflicting lock is that of an overdue mount: one that has been
-        // silent beyond the lifetime of its session. Such a session lives on only until a recall.
+        // A lock may have been refused because of a lock of an overdue mount: one that has been silent beyond the
+        // lifetime of its session. Such a session lives on only while no other client needs what it holds. A recall
+        // records that need, so that the leader ends the session. This refusal is not kept either.
         if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
             let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
             if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {

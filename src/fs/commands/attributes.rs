@@ -7,7 +7,8 @@ use keelfs_base::limits::FILE_BYTES_MAX;
 
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
-        // All checks precede the first change, which is the truncation.
+        // A refused command must change nothing. So all checks precede the truncation, which is the first change: the
+        // inode must exist, the times must be valid, and only a regular file can get a size.
         self.inode(ino)?;
         changes.check_times()?;
         if let Some(size) = changes.size {
@@ -19,6 +20,7 @@ impl State {
         if changes_anything {
             self.update_metadata(entry, ino, |inode| apply_changes(inode, entry, changes));
         }
+        // As on Linux, a change of the owner removes the file capabilities (capabilities(7)).
         if changes.sets_owner() {
             self.drop_capabilities(ino);
         }
@@ -37,7 +39,8 @@ impl State {
 }
 
 impl AttributeChanges {
-    /// Check that a file can get these attributes: the times are valid, and the size is not too large.
+    /// Check that the times are valid, and that the size is not too large. A restore calls this before it creates an
+    /// inode, so that `set_attributes` cannot fail afterwards.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_times()?;
         self.size.map_or(Ok(()), check_size)

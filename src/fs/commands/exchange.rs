@@ -110,7 +110,8 @@ impl State {
     fn check_exchanged_totals(&self, outer: Ino, inner: Ino) -> Result<(), Refusal> {
         let new_tree = self.derived.total(inner);
         let old_tree = self.total_beside(outer, inner);
-        // A change counts for its directory and for all above it, so these two cancel out from `outer` upwards.
+        // A `TotalChange` counts for its directory and for all directories above. The change of `inner` alone would
+        // thus count for `outer` too, whose total stays. The second change cancels the first from `outer` upwards.
         self.check_quotas(&[
             TotalChange { directory: inner, added: old_tree, removed: new_tree },
             TotalChange { directory: outer, added: new_tree, removed: old_tree },
@@ -146,7 +147,8 @@ impl State {
         self.xattrs.extend(from_inner.into_iter().map(|(name, value)| ((outer, name), value)));
     }
 
-    /// Exchange the attributes of the two inodes, including their counts of entries, extended attributes and links.
+    /// Exchange the attributes of the two inodes. That includes their counts of entries, extended attributes and links,
+    /// because the things that are counted change places too.
     fn exchange_attributes(&mut self, entry: &Entry, outer: Ino, inner: Ino) {
         let Some(old_outer) = self.inodes.get(&outer).cloned() else { return };
         let Some(old_inner) = self.inodes.get(&inner).cloned() else { return };
@@ -155,8 +157,9 @@ impl State {
     }
 }
 
-/// The directory `own` with the attributes of `other`. The directory keeps its birth time and its creator. It also
-/// keeps its `rare` fields, which say whether it expires or is ephemeral: `own` may be the root, which must be neither.
+/// The directory `own` with the attributes of `other`, marked as changed by `entry`. The directory keeps its birth time
+/// and its creator. It also keeps its `rare` fields, which say whether it expires or is ephemeral: `own` may be the
+/// root, which must be neither.
 fn with_attributes_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
     let mut inode = Inode {
         btime: own.btime,

@@ -52,7 +52,7 @@ impl State {
             ExpiryChange::After { ns } => ExpirySetting::Plain(entry.deadline_after(ns)),
             ExpiryChange::At { unix_seconds } => ExpirySetting::Plain(deadline_at(entry, unix_seconds)),
             // A restore sets the saved deadline of a temporary file. That deadline holds only inside a folder for
-            // temporary files, so an inode that is elsewhere gets none.
+            // temporary files. So the inode gets the deadline only if all its names are below one and the same folder.
             ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
                 ExpirySetting::Inside(deadline_at(entry, unix_seconds))
             }
@@ -116,6 +116,7 @@ impl State {
 
         let mut names = 0_u32;
         for ino in inodes {
+            // Even an inode that stays for now stops being ephemeral: no inode may refer to a session that has ended.
             self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = None));
             let Some(inode) = self.inodes.get(&ino) else { continue };
             names = names.saturating_add(inode.nlink);

@@ -17,7 +17,7 @@ impl State {
     pub(super) fn revoke_delegation(&mut self, session: SessionId, cause: LossCause) {
         let Some(loss) = self.loss_of(session, cause) else { return };
         self.put_delegation(session, None);
-        // Older formats keep no list of losses, but only the time of the latest one.
+        // The list of losses came with `COURTESY_FORMAT`. Older formats keep only the time of the latest loss.
         if self.format < COURTESY_FORMAT {
             self.delegations.abandoned = loss.time;
             return;
@@ -69,8 +69,8 @@ impl State {
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);
         }
-        // The record is removed if only the session has ended, and nothing was queued. If the cluster has refused a
-        // queued change, the record stays in any case.
+        // If the delegation has ended because its session has, a report of 0 changes means that nothing was lost, and
+        // the record is removed. If the cluster has refused a queued change, the record stays in any case.
         if changes == 0 && loss.cause == LossCause::SessionEnded {
             self.delegations.losses.remove(&session);
         } else {

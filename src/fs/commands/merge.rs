@@ -27,7 +27,8 @@ use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply, UNCH
 impl State {
     /// Execute a plan. `quota` is the new quota of the top directory; with `None`, the old quota stays.
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, quota: Option<Quota>) -> Outcome {
-        // Move the names in a clone, because quotas may refuse the result. The totals are updated once, afterwards.
+        // Quotas may refuse the result, so all changes are made in the clone `merged`, and `self` remains the state
+        // before the merge until the end. The totals are updated once, after the names have moved.
         let mut merged = self.clone();
         merged.without_totals(|state| {
             for (file, at) in &plan.links {
@@ -50,6 +51,7 @@ impl State {
                 }
             }
         }
+        // If the tree had no folder for temporary files, no inode can have a deadline from such a folder.
         if !self.derived.temporary_folders.is_empty() {
             merged.end_deadlines_outside_folders(entry, self, plan);
         }
@@ -114,8 +116,8 @@ impl State {
     }
 
     /// Update the totals after the swaps, from the bottom up. Entries have moved only within a pair of directories, so
-    /// the sum of the pair's totals is as `before`. So the restored directory is counted again, and the live directory
-    /// gets the rest. The top contains both trees, so its total stays.
+    /// the sum of the pair's two totals is the same as in the state `before`. It is enough to count the restored
+    /// directory again, and to give the live directory the rest. The top contains both trees, so its total stays.
     fn recount_merged(&mut self, before: &State, plan: &MergePlan) {
         if !self.has_quotas() {
             return;
@@ -137,16 +139,17 @@ impl State {
     /// Check the quotas that the merge does not replace, as if the hidden directory were deleted. `self` is the state
     /// before the merge.
     fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
-        // Whether the quota of a directory allows that its total changes from `before` to `after`. That counts as
-        // adding all of `after`, and removing all of `before`.
+        // Whether the quota of a directory allows that its total changes from `before` to `after`. The change is
+        // checked as if the directory used `before`, gained all of `after`, and lost all of `before`.
         let allows = |directory, before, after| {
+            let used = before;
             let added = after;
             let removed = before;
-            self.quota_allows_with_usage(directory, before, added, removed)
+            self.quota_allows_with_usage(directory, used, added, removed)
         };
 
-        // Check the top and the directories above it. They contain the hidden directory, which `total_beside` leaves
-        // out.
+        // Check the top and the directories above it, but skip the top if it gets a new quota. All these directories
+        // contain the hidden directory, which `total_beside` leaves out.
         let mut above = self.derived.upwards(plan.top.live).filter(|ino| top_keeps_quota || *ino != plan.top.live);
         let hidden = plan.top.restored;
         let fits_above = above.all(|ino| allows(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
@@ -193,16 +196,17 @@ impl State {
     /// deadlines for all that the merge has taken out of such a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
-            // The directory's own deadline ends if no folder is above the directory any more.
+            // The directory's own deadline ends if no folder is above the directory any more. A directory has only one
+            // name, so `is_in_one_folder` asks just that.
             if !self.is_in_one_folder(directory) {
                 self.end_folder_deadline(directory);
             }
             // The directory may have stopped being a folder when it got the attributes of its counterpart. Then the
-            // deadlines below it end, unless there is another folder further up: the deadlines that the backup has
-            // saved may have come from that folder. Formats before `UNCHANGED_FORMAT` lack this exception.
-            let is_in_folder = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
+            // deadlines below the directory end. But if there is another folder further up, the restored deadlines may
+            // have come from that folder, and so they stay. Formats before `UNCHANGED_FORMAT` end them even then.
+            let keeps_deadlines_below = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
             let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
-            if has_stopped_being_folder && !is_in_folder {
+            if has_stopped_being_folder && !keeps_deadlines_below {
                 self.end_folder_deadlines_below(entry, directory);
             }
         }

@@ -46,11 +46,14 @@ impl State {
         }
         let end = checked_end(offset, length)?;
         if matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize) {
-            self.check_quotas_for_range(ino, offset..end, length)?;
+            // The quotas must allow that the whole range is filled with data.
+            let data_bytes = length;
+            self.check_quotas_for_range(ino, offset..end, data_bytes)?;
         }
 
         match mode {
             AllocateMode::Extend if end > size => self.resize(entry, ino, end),
+            // Neither the size nor the data changes, but the call still clears setuid and setgid, as a write does.
             AllocateMode::Extend | AllocateMode::KeepSize => self.drop_privileges_as_by_write(entry, ino),
             AllocateMode::PunchHole | AllocateMode::ZeroRange { keep_size: true } => {
                 self.zero(entry, ino, offset, end, size);
@@ -109,6 +112,7 @@ impl State {
         let source_tree = self.tree_of(from.ino)?;
         let source = from.ino.live();
         let available = source_tree.file(source)?.size().saturating_sub(from.offset);
+        // The target must be a regular file, even if there is nothing to copy.
         self.file(to.ino)?;
 
         let wanted = length.min(available);
@@ -116,6 +120,7 @@ impl State {
             return Ok(Reply::Copied(0));
         }
         checked_end(to.offset, wanted)?;
+        // This compares `from.ino`, not `source`: a file in a snapshot never overlaps its counterpart in the live tree.
         let overlaps = from.ino == to.ino && from.offset.abs_diff(to.offset) < wanted;
         if overlaps {
             return Err(Refusal::Invalid);
@@ -155,7 +160,7 @@ impl State {
         let distance = |start: u64| start.saturating_sub(offset);
         let shared: Vec<_> =
             parts.by_ref().take(COPY_EXTENTS_MAX).map(|(start, extent)| (distance(start), extent)).collect();
-        let done = parts.next().map_or(length, |(start, _)| distance(start));
-        (shared, done)
+        let covered_bytes = parts.next().map_or(length, |(start, _)| distance(start));
+        (shared, covered_bytes)
     }
 }

@@ -6,9 +6,11 @@
 //!
 //! The version at a name must never fall. Otherwise a reader that saw version 40 of `/f` could later see version 30,
 //! and take the newer content for the older one. So an inode that replaces another gets the index of the rename as its
-//! version. If two inodes are exchanged, only the one with the lower version gets a new one, because no two files may
-//! have the same version. That rule lets the expected version of a compare-and-swap identify one content, wherever the
-//! file was moved.
+//! version.
+//!
+//! No two files may have the same version, so that the expected version of a compare-and-swap identifies one content,
+//! wherever the file was moved. So two inodes that are exchanged cannot both get the index of the rename. Only the
+//! inode with the lower version gets it, which is enough to keep the version from falling at either name.
 
 use super::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
@@ -98,8 +100,8 @@ impl State {
         }
         check_replace_if(source, target)?;
         self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
-        // The new file of `keelfs update --rename` has further checks. They come last, because they also change the
-        // file.
+        // The *draft*, the new file of `keelfs update --rename`, has further checks. If they pass, `end_draft` also
+        // makes the draft an ordinary file. So the call comes last, when nothing else can refuse the rename.
         if self.is_draft(&from.name, source) {
             self.end_draft(moved, replaced)?;
         }
@@ -183,11 +185,13 @@ impl State {
         self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
         self.end_deadlines_if_moved_out(entry, other, to.parent, from.parent);
 
-        // The inode with the lower version gets a new one, so that the version falls at neither name.
+        // The inode with the lower version gets a new one, so that the version falls at neither name. In a tie, `moved`
+        // gets the new version.
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older));
-        // `other` is updated like `moved`, except that it keeps its `replace-if`, which this rename has not checked.
+        // `other` is updated as `finish_move` does it, except that `other` keeps its `replace-if`. This rename has
+        // checked only the precondition of `moved`.
         self.update_metadata(entry, other, |inode| {
             if entry.format >= MOVES_FORMAT && inode.is_directory() {
                 inode.mark_moved(entry.index);
@@ -262,7 +266,7 @@ fn finish_move(inode: &mut Inode, entry: &Entry, gets_new_version: bool) {
     if entry.format >= MOVES_FORMAT && inode.is_directory() {
         inode.mark_moved(entry.index);
     } else {
-        // A precondition applies to one rename only.
+        // A precondition applies to one rename only. A directory gets here only in older formats, and never has one.
         inode.rare.update(|rare| rare.replace_if = None);
     }
     if gets_new_version {

@@ -37,6 +37,7 @@ impl State {
             }
             RestoreStep::Link { ino, parent, name } => {
                 self.linked_inode(*ino)?;
+                // The limit is `LINKS_MAX` even while there are quotas, which lower the limit for an ordinary link.
                 self.check_link(*ino, *parent, name, LINKS_MAX)?;
                 self.add_link(entry, *ino, *parent, name)
             }
@@ -106,10 +107,13 @@ impl State {
         mode: RenameMode,
     ) -> Outcome {
         self.lookup_expected(directory, name, Some(inner))?;
+        // With `NoReplace`, an inode at the name `to` frees no space: it makes the rename below fail.
         let replaced = self.dentry(directory, to).filter(|_| mode == RenameMode::Replace);
         // The weight of an inode is what it adds to a total: its name, its data, and everything below it.
         let old = replaced.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
-        self.check_final_quotas(directory, self.weight(inner), old, Total::ZERO)?;
+        // The hidden name becomes the final name, so no name is left to delete.
+        let deleted_later = Total::ZERO;
+        self.check_final_quotas(directory, self.weight(inner), old, deleted_later)?;
 
         let location = |name: &Name| Location { parent: directory, name: name.clone() };
         self.rename(entry, &location(name), &location(to), mode, SeenInodes::UNCHECKED)
@@ -125,6 +129,7 @@ impl State {
         inner: Ino,
         quota: Option<Quota>,
     ) -> Outcome {
+        // A restore may exchange more names than the command `ExchangeEntries` may.
         self.check_exchange(outer, name, inner, RESTORED_BYTES_MAX)?;
 
         // If `outer` gets a new quota, only the quotas above it are checked.
@@ -132,7 +137,8 @@ impl State {
         if let Some(lowest) = lowest_checked {
             let new = self.derived.total(inner);
             let old = self.total_beside(outer, inner);
-            // The client deletes the hidden directory afterwards, with the old entries. So its own name does not count.
+            // The client deletes the hidden directory afterwards, with the old entries. So the hidden directory itself,
+            // which adds one name and no bytes to a total, does not count.
             let hidden_name = Total::file(0);
             self.check_final_quotas(lowest, new, old, hidden_name)?;
         }
@@ -145,10 +151,11 @@ impl State {
     }
 
     /// Check that the quotas at and above `lowest` allow the tree `new` in place of the tree `old`. Their totals
-    /// contain both trees already, and also `temporary`, which is deleted after the restore.
-    fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, temporary: Total) -> Result<(), Refusal> {
+    /// contain both trees already, and also `deleted_later`, which belongs to neither tree, and which the client
+    /// deletes after the restore.
+    fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, deleted_later: Total) -> Result<(), Refusal> {
         for directory in self.derived.upwards(lowest) {
-            let before_restore = self.derived.total(directory).minus(new).minus(temporary);
+            let before_restore = self.derived.total(directory).minus(new).minus(deleted_later);
             if !self.quota_allows_with_usage(directory, before_restore, new, old) {
                 return Err(Refusal::QuotaExceeded);
             }

@@ -48,10 +48,12 @@ impl State {
     /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
-        // The one exception: while other clients wait for the session's delegation, not every request renews it.
+        // Normally every request renews its session. But while other clients wait for the session's delegation, only
+        // some requests do, so that the mount cannot keep these clients waiting just by staying alive.
         if self.renews(request) {
             session.last_seen = entry.now;
-            // The mount is no longer silent, so its session may again outlive its lifetime in a later outage.
+            // The session of a silent mount gets *courtesy*: it outlives its lifetime until another client needs what
+            // it holds. If that courtesy was withdrawn, the mount gets it back, because it is no longer silent.
             self.restore_courtesy(request.session);
         }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
@@ -113,7 +115,7 @@ impl State {
         let is_due = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         let Some(session) = self.sessions.get(&id).cloned().filter(is_due) else { return Ok(Reply::Done) };
 
-        // Only the sessions of mounts have an item in `courtesies`.
+        // `courtesies` has an item for each session that has registered as a mount, and for no other.
         let is_mount = self.outages.courtesies.contains(&id);
         if is_mount {
             self.keep_ended_session(id, session);
@@ -157,8 +159,8 @@ impl State {
     }
 
     fn delete_all_replies(&mut self, id: SessionId) {
+        // `delete_replies` excludes its bound, so a reply with the highest sequence number is removed separately.
         self.delete_replies(id, Sequence(u64::MAX));
-        // That call deletes only the replies below the highest sequence number.
         self.replies.remove(&(id, Sequence(u64::MAX)));
     }
 

@@ -8,15 +8,16 @@
 //! list that satisfies one of the following rules is rewritten, and the larger groups stay in place. For example, a
 //! window has one body of 900 KiB, and 100 small appends after it. Only the appends are rewritten.
 //!
-//! 1. The rewrite frees as much as it writes, or a third of that if the file is idle. This rule causes little copying,
-//!    because only writes of clients make bytes dead.
+//! 1. The rewrite frees enough. If the file is *idle* (not written for a while) and no snapshot uses the bodies, a
+//!    third of the written bytes is enough. Otherwise the rewrite must free as much as it writes, or four times as much
+//!    if some groups stay. This rule causes little copying, because only writes of clients make bytes dead.
 //! 2. The rewrite joins many extents, and no body has more than two fifths of the bytes. This rule causes little
 //!    copying, because each byte moves into a much larger body, which can happen only a few times.
 //!
-//! A body that a copy of the file or a manual snapshot shares is not freed, so its rewrite stores the bytes once more.
-//! Those bytes count against the freed bytes, and no rewrite may take more space than it frees. A scheduled snapshot
-//! keeps its bodies too, but only until it is deleted automatically. So such bodies count as freed, and are rewritten
-//! while the cluster has [`SpareCapacity`].
+//! If a copy of the file or a manual snapshot shares a body, that body is not freed, so a rewrite stores its bytes once
+//! more. Those bytes count against the freed bytes, and no rewrite may take more space than it frees. A scheduled
+//! snapshot keeps its bodies too, but only until the snapshot is deleted automatically. So such bodies count as freed,
+//! and are rewritten while the cluster has [`SpareCapacity`].
 
 use crate::state::State;
 use crate::state::records::Extent;
@@ -71,7 +72,8 @@ pub struct RewritePolicy<'a> {
 /// The rewrites for a window that is worth them.
 pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
-    /// The freed bytes for each hundred that are written.
+    /// The gain for each hundred written bytes. The gain is the freed bytes, plus a fixed number of bytes for each
+    /// extent that joining saves.
     pub gain_percent: i64,
     /// The file is not idle.
     pub is_busy: bool,
@@ -128,6 +130,7 @@ impl RewritePolicy<'_> {
     pub(super) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
         let within = self.state.extents.range((ino, start)..(ino, start.saturating_add(WINDOW_BYTES)));
         let mut extents: Vec<CopiedExtent> = within.map(|((_, offset), extent)| copied(*offset, extent)).collect();
+        // On nearly full disks, even the eager mode of tests follows the normal rules, which take no further space.
         if self.is_eager && self.room != SpareCapacity::NoSpace {
             return self.examine_eagerly(ino, extents);
         }
@@ -264,7 +267,8 @@ impl Tally {
         } else if is_whole {
             self.bytes
         } else {
-            // A part of a busy window must free much, because it will be written again with the whole window.
+            // Only some groups are rewritten. Their bytes will be copied again when the whole window is rewritten, so
+            // this rewrite must gain more.
             self.bytes.saturating_mul(4)
         };
         self.gain() >= needed.max(GAIN_BYTES_MIN)

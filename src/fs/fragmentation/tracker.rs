@@ -31,7 +31,7 @@ pub struct FragmentationTracker {
     seen: Option<(State, SpareCapacity)>,
     /// The bytes that were stranded since the last visit of all extents.
     stranded: u64,
-    /// The windows that are worth a rewrite now, each with its *gain*: the freed bytes for each hundred written ones.
+    /// The windows that are worth a rewrite now, each with its *gain* ([`FragmentedWindow::gain_percent`]).
     due: BTreeMap<Window, i64>,
     /// The fragmented windows that must wait, by file. Some are worth a rewrite only once their file is idle, which
     /// means that it has not been written for a while. Others belong to a restore that is still running.
@@ -42,11 +42,12 @@ impl FragmentationTracker {
     /// Bring the list up to date with the state of `policy`. Returns whether all extents were visited.
     pub fn update(&mut self, policy: &RewritePolicy) -> bool {
         let state = policy.state;
-        let last_update = self.seen.replace((state.clone(), policy.room));
+        let capacity = policy.room;
+        let last_update = self.seen.replace((state.clone(), capacity));
         if let Some((old, old_capacity)) = last_update {
             self.stranded = self.stranded.saturating_add(stranded_bytes(&old, state));
             let has_stranded_much = self.stranded > state.extent_count().saturating_mul(STRANDED_BYTES_PER_EXTENT);
-            let has_other_capacity = old_capacity != policy.room;
+            let has_other_capacity = old_capacity != capacity;
             let needs_full_visit = has_other_capacity || has_stranded_much || has_lost_snapshots(&old, state);
             if !needs_full_visit {
                 self.examine_changes(policy, &old);
@@ -61,8 +62,8 @@ impl FragmentationTracker {
     fn examine_changes(&mut self, policy: &RewritePolicy, old: &State) {
         let differences = old.extents.diff(&policy.state.extents, None);
         let changed = differences.map(|((ino, offset), ..)| Window::at(*ino, *offset)).dedup();
-        let may_begin = |ino: Ino| !policy.is_being_restored(ino) && policy.is_idle(ino);
-        let ready: Vec<_> = self.waiting.extract_if(.., |ino, _| may_begin(*ino)).collect();
+        let has_wait_ended = |ino: Ino| !policy.is_being_restored(ino) && policy.is_idle(ino);
+        let ready: Vec<_> = self.waiting.extract_if(.., |ino, _| has_wait_ended(*ino)).collect();
 
         for window in changed.chain(ready.into_iter().flat_map(|(_, windows)| windows)) {
             self.examine(policy, window);
@@ -109,9 +110,9 @@ fn stranded_bytes(old: &State, new: &State) -> u64 {
     newly_dead.fold(0, u64::saturating_add)
 }
 
-/// Whether a manual snapshot was deleted, or the number of snapshots has fallen. A snapshot keeps its bodies on disk,
-/// so its deletion can make further rewrites worthwhile. A schedule that only replaces its oldest snapshot does not
-/// count, because the new snapshot keeps all bodies of the live tree.
+/// Whether a manual snapshot (one that no schedule has taken) was deleted, or the number of snapshots has fallen. A
+/// snapshot keeps its bodies on disk, so its deletion can make further rewrites worthwhile. A schedule that only
+/// replaces its oldest snapshot does not count, because the new snapshot keeps all bodies of the live tree.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

@@ -7,7 +7,8 @@ use super::types::{FileKind, Ino, LogIndex};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// An estimate of the bytes that an event takes in memory or in a message, without its paths.
+/// An estimate of the bytes that an event takes in memory or in a message, without its paths: the size of the struct,
+/// plus a rough margin.
 const EVENT_BYTES: usize = size_of::<Event>().saturating_add(32);
 
 /// One change of one inode, at one of its paths.
@@ -127,6 +128,7 @@ impl Event {
             (None, None) => {
                 let is_above_top = |site: &Site| path_below(top, &site.path).is_some();
                 if self.moves_subtree() && self.sites().any(is_above_top) {
+                    // The path of this rescan is empty, which to the watcher means the whole watched directory.
                     shown.push(Event::rescan(self.index));
                 }
             }

@@ -47,7 +47,8 @@ pub enum RestoreStep {
 
     // --- since format 10
     /// Copy the bytes from `offset` to the end of the file `from` into the file `to`, at the same offset. The files
-    /// then share these extents. `to` keeps its modification time.
+    /// then share these extents. `to` keeps its modification time. One step copies a limited number of extents, and
+    /// replies with the number of copied bytes, so that the client can continue after them.
     Copy { from: Ino, to: Ino, offset: u64 },
     /// As `Rename`, but a file with the name `to` is replaced.
     Replace { directory: Ino, name: Name, inner: Ino, to: Name },

@@ -38,7 +38,7 @@ impl Ino {
 
     /// The number of the snapshot that this inode is in. `None` for an inode of the live tree.
     pub fn snapshot(self) -> Option<u32> {
-        // Bit 60 must be set, and no higher bit.
+        // The quotient is 1 exactly if bit 60 is set, and no higher bit is.
         let is_in_snapshot = self.0 / IN_SNAPSHOT == 1;
         let number = (self.0 >> INODE_BITS) as u32 & NUMBER_MASK;
         is_in_snapshot.then_some(number)
@@ -105,8 +105,8 @@ pub enum SnapshotCommand {
 pub enum Verdict {
     #[default]
     Fits,
-    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. The newest snapshot of each
-    /// schedule stays, unless the new snapshot belongs to the same schedule.
+    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. Each schedule keeps its newest
+    /// snapshot. If a schedule takes the new snapshot, then the new snapshot is the one that this schedule keeps.
     FitsWithout(LogIndex),
     /// The snapshot does not fit.
     Lacks(Shortage),

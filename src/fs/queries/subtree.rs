@@ -15,9 +15,9 @@
 //!   until the path exists again.
 //! * An inode with several names lies within the directory if one of its names does. The client's link count includes
 //!   only the names within the directory.
-//! * An orphan lies within the directory if the client has used it before ([`HasUsed`]), and its last name was there.
-//!   If the last name is not known to have been there, the file may have been moved out, and then written to by
-//!   somebody else. So the client must then also have seen the present content.
+//! * An orphan has no name, so it lies within the directory only if the client has used it before ([`HasUsed`]). That
+//!   is enough if the orphan's last name is known to have been in the directory. Otherwise the file may have been moved
+//!   out, and then written to by somebody else. So the client must then also have seen the present content.
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
 //! * A restore builds its tree beside the old one, so quotas usually do not refuse its steps. A scoped client could
@@ -41,8 +41,9 @@ use keelfs_base::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Tells whether the client has used an inode while the inode had a name within the directory, and has seen at least
-/// this version of its content. Version 0 asks only for the use. The node remembers both for each certificate.
+/// `has_used(ino, version)` tells whether the client has used the inode while the inode had a name within the
+/// directory, and has seen at least this version of the content. With version 0, the content does not matter. For each
+/// certificate, the node remembers the used inodes and the seen versions.
 pub type HasUsed<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
 
 /// The directory of a scoped certificate, in one state.
@@ -101,7 +102,7 @@ impl State {
     /// executes. Fails if the command names something outside.
     pub fn admit(&self, command: &Command, path: &[u8], has_used: HasUsed) -> Dependent<Result<Command, Refusal>> {
         match (self.subtree(path, has_used), command) {
-            // These commands work even if the directory does not exist. They can end only what their own session has.
+            // These commands work even if the directory does not exist. They concern only the client's own sessions.
             (
                 _,
                 Command::OpenSession { .. }
@@ -280,7 +281,8 @@ impl Subtree<'_> {
             Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
             // Like the root, the directory is its own parent.
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
-            // A file that also has names outside may have its first name there.
+            // The state answers with the parent of a file's first name. If the file also has names outside the
+            // directory, that parent may be outside, and must not be shown.
             Query::Parent { .. } => match self.state.answer(query)? {
                 Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
                 parent => Ok(parent),
@@ -293,6 +295,7 @@ impl Subtree<'_> {
                 Err(Refusal::NotPermitted)
             }
             Query::SnapshotSizes | Query::SnapshotSettings | Query::HiddenSnapshots => Err(Refusal::NotPermitted),
+            // `answer` translates only one inode of a query, here `ino`. Further inodes are translated in these arms.
             Query::Snapshots { ino, within } => {
                 let all = self.state.snapshots_with(*ino, self.translated(*within)?).into_iter();
                 Ok(Answer::Snapshots(all.filter_map(|entry| self.shown_snapshot(entry)).collect()))
@@ -333,10 +336,11 @@ impl Subtree<'_> {
         }
     }
 
-    /// One path of an inode, beginning at the directory.
+    /// One path of an inode, beginning at the directory. `None` if the inode has no such path, or the path is too long.
     fn path_inside(&self, ino: Ino) -> Option<Bytes> {
         let names = self.names_to(ino)?.into_iter().rev().flat_map(|object| match object {
             Object::Name(_, name) => [b"/", name.as_bytes()].concat(),
+            // `names_to` returns only names.
             Object::Inode(_) => Vec::new(),
         });
         Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
@@ -575,9 +579,11 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         // uploaded them.
         Command::Transaction(transaction) => transaction.directories_mut(),
         Command::ReplaceStaged { ino, .. } => vec![ino],
+        // This names an earlier session of the client, and no inode.
+        Command::ReportLoss { .. } => Vec::new(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
-        Command::Recall(_) | Command::Rewrite(_) | Command::ReportLoss { .. } => Vec::new(),
+        Command::Recall(_) | Command::Rewrite(_) => Vec::new(),
         // These are the changes of write-behind. A delegation records the directory of its holder's certificate, and
         // the state machine keeps the changes within that directory.
         Command::Queued(_) => Vec::new(),

@@ -20,8 +20,8 @@ pub(crate) struct Delegations {
     pub active: HashedMap<SessionId, Delegation>,
     pub shares: HashedMap<(Ino, SessionId), Share>,
     pub queues: HashedMap<SessionId, Queue>,
-    /// The latest delegations that have ended without being returned, so that queued changes may be lost. Since format
-    /// 11.
+    /// If a delegation ends although its holder has not returned it, queued changes may be lost. This map records the
+    /// most recent of these cases. Since format 11.
     pub losses: HashedMap<SessionId, Loss>,
     /// The formats without `losses` record only when the last such delegation has ended. This time is only for
     /// monitoring, and is part neither of the state's hash nor of Raft snapshots.
@@ -61,7 +61,9 @@ pub struct Queue {
     pub(crate) next: Option<u64>,
     /// The unused inode numbers that are reserved for the inodes that the session creates.
     pub(crate) numbers: Range<u64>,
-    /// The leader's clock at the last entry of the queue. Before format 13: the latest time at any of its entries.
+    /// The leader's clock at the last entry of the queue. It limits the times that the holder may give to its changes,
+    /// and tells whether the holder may still be sending. Before format 13, this time does not fall when the leader's
+    /// clock is set back.
     pub(crate) clock: Timestamp,
 }
 

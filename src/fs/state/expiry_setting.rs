@@ -54,6 +54,9 @@ impl<T> ExpirySetting<T> {
 /// Earlier formats have an `Option` in place of this type, and the hash of their states must not change. The hash gives
 /// an `Option` a tag of one byte, but a derived enum a tag of four bytes. So the tag is written by hand as one byte,
 /// and `Unset` and `Plain` keep the encoding and the hash of `None` and `Some`.
+///
+/// `Deserialize` can still be derived: in the stored encoding, unlike in the hash, the tag of an enum is a number of
+/// variable length, which takes one byte for these four variants.
 impl<T: Serialize> Serialize for ExpirySetting<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

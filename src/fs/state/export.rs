@@ -17,8 +17,9 @@
 //! The snapshots of the tree come last, the newest first. Each is stored as its differences from the next newer tree,
 //! in `Older` items.
 //!
-//! The importer checks invariant I15 of the state: an export has a format that this build supports, starts with its
-//! header and finishes with `End`. The imported state has the hash that the header names.
+//! The importer checks that an export has a format that this build supports, starts with its header and finishes with
+//! `End`, and that the imported state has the hash that the header names. Among the numbered invariants of [`State`],
+//! these rules are I15.
 
 use super::State;
 use super::delegations::{Delegation, Delegations, Queue, Share};
@@ -251,6 +252,7 @@ fn fixed_batches<I: Iterator>(items: I) -> impl Iterator<Item = Vec<I::Item>> {
 /// Take elements until the batch is full. The first element is taken whatever its size. `None` if no element is left.
 fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> usize) -> Option<Vec<I::Item>> {
     let first = items.next()?;
+    // `FIXED_BYTES` is not counted for the first element. That is harmless: `ITEM_BYTES` is only an approximate limit.
     let mut batch_bytes = bytes(&first);
     let mut batch = vec![first];
     while let Some(item) = items.peek() {
@@ -408,6 +410,8 @@ impl State {
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
             Item::EarlyDeletion(deletion) => self.snapshots.early_deletion = Some(deletion),
+            // The counter of a new state is 0, so raising it sets it. `raise_tokens` takes a log index, because tokens
+            // follow the index.
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

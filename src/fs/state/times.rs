@@ -17,7 +17,7 @@ use crate::{CORRECTED_CLOCK_FORMAT, Timestamp};
 impl State {
     /// The wall time of the next change, if the leader's clock shows `clock`. The wall time rises by at least a
     /// nanosecond, so that two changes never have the same mtime. But if the clock was set far back, the wall time
-    /// falls with it.
+    /// falls with it. In formats before [`CORRECTED_CLOCK_FORMAT`], the wall time never falls.
     pub(crate) fn next_wall(&self, clock: Timestamp) -> Timestamp {
         if self.format >= CORRECTED_CLOCK_FORMAT && self.wall.is_far_ahead_of(clock) {
             return clock;
@@ -29,7 +29,8 @@ impl State {
 impl Entry {
     /// The new ctime of an inode that this entry changes, if its old ctime is `ctime`. Usually that is the entry's wall
     /// time, also when the same entry changes the inode a second time. But an old ctime that is ahead of the wall time
-    /// must not fall, and rises by a nanosecond instead.
+    /// must not fall, and rises by a nanosecond instead. Formats before [`CORRECTED_CLOCK_FORMAT`], in which the wall
+    /// time never falls, always use the wall time.
     pub(crate) fn next_ctime(&self, ctime: Timestamp) -> Timestamp {
         if self.format >= CORRECTED_CLOCK_FORMAT && ctime > self.wall { ctime.after(1) } else { self.wall }
     }

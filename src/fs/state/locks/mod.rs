@@ -93,6 +93,7 @@ impl Locks {
         if blocked && self.would_deadlock(ino, &request) {
             return Err(Refusal::Deadlock);
         }
+        // The number of locks and waiters on one inode is limited.
         if self.get(ino).is_some_and(|locks| !locks.has_space()) {
             return Err(Refusal::TooManyLocks);
         }
@@ -274,7 +275,8 @@ impl Locks {
         let result = edit(&mut after);
 
         after.grant_waiters(self.next_token);
-        // The next token, on any inode, must be above those that this change has granted.
+        // The next token, on any inode, must be above those that this change has granted. But before `TOKENS_FORMAT`,
+        // each inode counts its own grants, and `next_token` must stay 0.
         let has_shared_token_sequence = self.next_token > 0;
         if has_shared_token_sequence {
             self.next_token = self.next_token.max(after.generation().saturating_add(1));
@@ -312,7 +314,7 @@ impl Locks {
     }
 
     /// Whether this request, if queued, would wait for its own owner through a chain of other owners. The search
-    /// follows only POSIX owners.
+    /// follows only POSIX owners, because `flock(2)` detects no deadlocks.
     fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
         let requester = Claimant::of(request);
         let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
