@@ -39,7 +39,7 @@ mod commands;
 pub mod fragmentation;
 mod interface;
 mod queries;
-mod released;
+mod released; // Earlier names of methods, kept for programs that use the library. It belongs to no layer.
 mod shadow;
 mod state;
 #[cfg(test)]

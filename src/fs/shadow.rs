@@ -183,9 +183,11 @@ impl Shadow {
         self.state.format = status.format;
         self.state.applied = status.applied;
         self.has_quotas = status.has_quotas;
+        // Queued changes may have advanced the shadow's wall time beyond that of the node.
         self.state.wall = self.state.wall.max(status.wall);
         self.is_scoped = status.is_scoped;
-        // The node does not know which numbers the queued changes have used. So only a new range replaces the own one.
+        // The node does not know which numbers the queued changes have used, so the shadow keeps its own range unless
+        // the node has reserved a new one. Inode numbers only ascend, so a new range has a higher end.
         if status.numbers.end > self.numbers.end {
             self.numbers = status.numbers;
         }
@@ -216,6 +218,7 @@ impl Shadow {
             state.put_extent(ino, at, Extent { length, index: LogIndex(0), offset: 0 });
         }
         if let Some(locks) = locks {
+            // The import cannot fail: the locks come from a valid state, and the shadow did not have this inode.
             _ = state.locks.import(ino, locks);
         }
     }
@@ -286,7 +289,8 @@ impl Shadow {
         // With a scoped certificate, a client may read a file without a name only if its node has seen it use the file.
         // So the command that creates such a file must pass through the node at once.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
-        // The shadow knows no quotas. It relies on the space that the delegation has reserved in them.
+        // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
+        // execute a command that may need more than that space.
         let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
         if node_must_see_it || may_exceed_quota || !self.state.may_be_queued(command) {
             return Plan::Never;
@@ -322,6 +326,7 @@ impl Shadow {
 
         let made = command.creates().then_some(Ino(self.numbers.start));
         let entry = Entry {
+            // The change has no log entry yet, so the last index that the node has reported stands in for its index.
             index: self.state.applied,
             now: self.state.cluster,
             format: self.state.format,

@@ -41,7 +41,7 @@ impl State {
             Command::Lock { ino, mode: LockMode::Unlock, .. } => {
                 self.inode(*ino)?;
             }
-            // A new lock is also refused on a temporary file that has expired.
+            // A new lock needs more: the inode must exist, and must not be a temporary file that has expired.
             Command::Lock { ino, .. } => self.check_lockable(*ino)?,
             _ => {}
         }

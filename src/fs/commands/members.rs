@@ -143,19 +143,23 @@ impl State {
     }
 
     fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {
-        let member = self.nodes.get(&node).filter(|record| record.member);
-        let known = member.cloned().ok_or(Refusal::NotPermitted)?;
+        // A node that has got its id, but is not a member yet, has a record too. Its start is refused.
+        let record_of_member = self.nodes.get(&node).filter(|record| record.member);
+        let known = record_of_member.cloned().ok_or(Refusal::NotPermitted)?;
         self.check_start(node, start).map_err(|_| Refusal::NotPermitted)?;
         self.nodes.insert(node, NodeRecord { start: Some(*start), ..known });
         Ok(Reply::Done)
     }
 
     /// Record how far the log of a node is durable. A report counts only if it is from the node's recorded run, and
-    /// names an index before this entry. Only those entries are known to be committed: a node may rightly lose others.
+    /// names an index before this entry. Only the entries before this one are known to be committed. A new leader may
+    /// replace later entries, so a node that lacks them at its next start need not be an old copy.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
         let Some(record) = self.nodes.get(&report.node) else { return };
-        let is_current = record.start.is_some_and(|start| start.run == report.run);
-        if is_current && report.upto > record.holds && report.upto < entry.index {
+        let is_from_recorded_run = record.start.is_some_and(|start| start.run == report.run);
+        let is_committed = report.upto < entry.index;
+        let is_progress = report.upto > record.holds;
+        if is_from_recorded_run && is_committed && is_progress {
             let record = NodeRecord { holds: report.upto, ..record.clone() };
             self.nodes.insert(report.node, record);
         }

@@ -29,7 +29,8 @@ impl State {
     /// because it cannot release them yet.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
         let held = self.holds_from(session, Ino(after.0.saturating_add(1)));
-        held.filter(|ino| !self.delegations.holds(session, *ino)).take(limit).collect()
+        let is_borrowed = |ino: Ino| self.delegations.holds(session, ino);
+        held.filter(|ino| !is_borrowed(*ino)).take(limit).collect()
     }
 
     /// The orphans that this session holds, in order.
@@ -66,6 +67,7 @@ impl State {
     /// session chooses its own lifetime, and may outlive its dead client by an hour. As a holder, it would keep all
     /// files that are deleted meanwhile.
     fn may_have_open(&self, session: SessionId, ino: Ino) -> bool {
+        // Only the sessions of `keelfs lock` choose a lifetime, so they are recognized by that.
         let is_lock_session = self.format >= LOCK_SESSIONS_FORMAT && self.lifetimes.contains(&session);
         if !is_lock_session {
             return true;
@@ -126,7 +128,7 @@ impl State {
         for offset in offsets {
             self.remove_extent(ino, offset);
         }
-        // A file has a correction if it was defragmented.
+        // A defragmented file has a correction, which keeps the hash of its extents as it was before.
         self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);

@@ -66,10 +66,11 @@ impl State {
         self.quota_allows_with_usage(directory, self.derived.total(directory), added, removed)
     }
 
-    /// As [`State::quota_allows`], for a directory whose total is `used` before the change. Mounts with write-behind
-    /// reserve space in quotas for their queued changes, and that space counts as used too.
+    /// As [`State::quota_allows`], but the caller states the directory's total before the change, as `used`. A restore
+    /// needs that, because the stored totals already contain the restored tree.
     pub(super) fn quota_allows_with_usage(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
         let Some(quota) = self.quotas.get(&directory) else { return true };
+        // Mounts with write-behind reserve space in quotas for their queued changes. That space is not free either.
         let taken = used.plus(self.reserved(directory));
         fits(quota.bytes, taken.bytes, added.bytes, removed.bytes)
             && fits(quota.files, taken.files, added.files, removed.files)
@@ -85,7 +86,8 @@ impl State {
         if !self.has_quotas() || added <= removed {
             return Ok(());
         }
-        // The bytes count once for each name of the file below a quota.
+        // In each directory above the file, the bytes count once for each of the file's names below that directory.
+        // A directory without a quota allows every change.
         for (directory, names) in self.derived.directories_above(ino) {
             let total = |bytes| Total { files: 0, bytes }.times(names);
             if !self.quota_allows(directory, total(added), total(removed)) {

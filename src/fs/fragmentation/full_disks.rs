@@ -52,6 +52,7 @@ impl RewritePolicy<'_> {
         let length = u64::from((self.body_length)(index)?);
         let used_share = used_bytes.saturating_mul(1000).checked_div(length)?;
         let dead_bytes = length.saturating_sub(used_bytes);
+        // `GAIN_BYTES_MIN` is positive, so `unsigned_abs` only converts its type.
         let frees_enough = used_share <= USED_SHARE_MAX && dead_bytes >= GAIN_BYTES_MIN.unsigned_abs();
         (frees_enough && !self.state.is_in_snapshot(index)).then_some(Candidate { used_share, index, used_bytes })
     }

@@ -70,7 +70,8 @@ pub struct PathActivity {
 pub struct DeletedFilesFilter {
     /// Selects these inodes, and everything that is or was below them.
     pub within: Vec<Ino>,
-    /// Also selects all deleted directories whose parent was this directory, with their files. The state does not keep
-    /// the names of deleted directories, so the filter cannot select one of them by its name.
+    /// Also selects all deleted directories whose parent was this directory, with their files. This serves a restore
+    /// whose target directory was deleted earlier. The state does not keep the names of deleted directories, so the
+    /// filter cannot select that one directory by its name.
     pub directories_in: Option<Ino>,
 }

@@ -241,8 +241,9 @@ pub enum Command {
     Node(NodeCommand),
 
     // --- since format 3
-    /// Create a regular file without a name, for `O_TMPFILE`. It is deleted with the session of this request or when
-    /// the session closes it, unless it was given a name. The umask applies as with `Make`.
+    /// Create a regular file without a name, for `O_TMPFILE`. The file is deleted with the session of this request or
+    /// when the session closes the file, unless it was given a name. The file gets no entry in `parent`, but inherits
+    /// from that directory as with `Make`, and the umask applies in the same way.
     MakeNameless {
         parent: Ino,
         mode: u32,
@@ -301,8 +302,9 @@ pub enum Command {
     },
     /// Execute several steps together, or none. The reply is `Committed` or `Aborted`.
     ///
-    /// The changed files take over the versions of the transaction's pieces, and a file's version must never fall. So
-    /// the transaction is refused as `Raced` if the pieces are too old for that.
+    /// No two files may have the same version, so only one changed file gets the index of this entry. The other changed
+    /// files take over the versions of the transaction's pieces. But a file's version must never fall. So if these
+    /// files have changed since the pieces were staged, the transaction may be refused as `Raced`.
     Transaction(Box<Transaction>),
 
     // --- since format 8
@@ -315,8 +317,8 @@ pub enum Command {
         expiry: ExpiryChange,
         mode: u32,
     },
-    /// Changes nothing in the state. But after this command, the leader proposes no command that a client had sent
-    /// before it. So the delayed writes of a program that has lost a lock are not executed.
+    /// Changes nothing in the state. But after the barrier, the leader refuses the commands that clients had sent
+    /// before the barrier. So the delayed writes of a program that has lost a lock are not executed.
     Barrier,
 
     // --- since format 9
@@ -352,7 +354,8 @@ pub enum Command {
     },
 
     // --- since format 15
-    /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files.
+    /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files. A file
+    /// that is created below it expires after `ttl_ns` nanoseconds, unless the file is moved out of the folder.
     SetInsideTtl {
         ino: Ino,
         ttl_ns: u64,

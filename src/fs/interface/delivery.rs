@@ -15,8 +15,9 @@ pub struct Delivery {
     /// The command is a compare-and-swap or a transaction, which a program on a mount requests by setting an extended
     /// attribute. That has two consequences:
     ///
-    /// * After a refusal, the program repeats its update. So the client must not report a refusal if an earlier attempt
-    ///   may have been executed.
+    /// * After a refusal, the program repeats its update. If an earlier attempt of the command was executed and only
+    ///   its reply was lost, the update would then be made twice. So if that may have happened, the client must report
+    ///   an unknown result instead of a refusal.
     /// * The kernel sees only a `setxattr`, and does not know which files have changed. So the mount must be told about
     ///   the events of this command, as about those of other clients.
     pub is_swap: bool,

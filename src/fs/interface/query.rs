@@ -41,7 +41,8 @@ pub enum Query {
     ListXattrs { ino: Ino },
     /// Where in the log the bytes of this range are stored. → [`Answer::Content`]
     Content { ino: Ino, offset: u64, length: u64 },
-    /// The next offset with data, or the next offset without data if `hole` is set. → [`Answer::Offset`]
+    /// The next offset with data, or the next offset without data if `hole` is set. Unlike [`Query::EmptyBlock`], this
+    /// finds holes of any size. → [`Answer::Offset`]
     Seek { ino: Ino, offset: u64, hole: bool },
     /// `F_GETLK`: the first held lock that conflicts. → [`Answer::Lock`]
     TestLock { ino: Ino, session: SessionId, owner: LockOwner, range: LockRange, mode: LockMode },
@@ -50,7 +51,7 @@ pub enum Query {
     /// Totals for `statfs(2)`. → [`Answer::Usage`]
     Usage,
 
-    // --- added after the first releases, whose nodes cannot decode the following queries
+    // --- added later: nodes of the first releases cannot decode the following queries
     /// At most `limit` sessions above `after`, in order. → [`Answer::Sessions`]
     Sessions { after: SessionId, limit: u32 },
     /// One page of the held and the requested locks at or below the directory `under`. The page begins after the inode
@@ -68,8 +69,9 @@ pub enum Query {
     Path { ino: Ino },
     /// → [`Answer::Delegations`]
     Delegations,
-    /// The snapshots that contain the directory `ino`, oldest first. A snapshot counts only if in it, `ino` is at or
-    /// below the directory `within`. → [`Answer::Snapshots`]
+    /// The snapshots that contain the directory `ino`, oldest first. A snapshot counts only if `ino` was at or below
+    /// the directory `within` when the snapshot was taken. A client with a scoped certificate thus sees no snapshot
+    /// from a time when `ino` was outside its scope. → [`Answer::Snapshots`]
     Snapshots { ino: Ino, within: Ino },
     /// → [`Answer::SnapshotSizes`]
     SnapshotSizes,
@@ -144,7 +146,8 @@ impl Query {
 pub enum Answer {
     Attributes(Attributes),
     Bytes(Bytes),
-    /// All current entries of the directory have cookies below `end`.
+    /// One page of a listing. All current entries of the directory, also those of later pages, have cookies below
+    /// `end`.
     Directory {
         entries: Vec<DirectoryEntry>,
         end: u64,

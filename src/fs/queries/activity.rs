@@ -70,8 +70,10 @@ impl State {
         // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
-        // `directories_in` selects each directory that was deleted directly in that directory, with its files.
-        let topmost_is_directory = topmost_deleted != orphan || self.directory(orphan).is_ok();
+        // `directories_in` selects the directories that were deleted directly in it, with their files. It does not
+        // select a file that was deleted directly in it.
+        let is_below_deleted_directory = topmost_deleted != orphan;
+        let topmost_is_directory = is_below_deleted_directory || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {
             return true;
         }
@@ -140,7 +142,7 @@ fn subject(command: &Command) -> Option<Ino> {
         return Some(NO_INODE);
     }
     // The operands are the inodes and names that the command uses. Of several, the last one counts: for a rename or a
-    // copy, that is the destination.
+    // copy, that is the destination. `Read` counts too, because it is the operand of the commands on locks.
     command.describe().operands.into_iter().rev().find_map(|operand| match operand {
         Operand::Inode(ino)
         | Operand::Name(ino, _)

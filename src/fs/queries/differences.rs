@@ -72,6 +72,7 @@ impl State {
     /// The fingerprint of an inode in this tree. `is_in_both` says that the inode has a name in both compared trees.
     fn fingerprint(&self, ino: Ino, inode: &Inode, is_in_both: bool) -> u128 {
         let content = match &inode.kind {
+            // A directory does not count as modified if only its entries or its times have changed.
             InodeKind::Directory { default_ttl_ns, .. } => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
             // An inode in both trees is compared with itself, and its version tells whether the content has changed.
             // That is much cheaper than the general case below, which visits all extents of the file.
@@ -101,6 +102,7 @@ impl<'a> Side<'a> {
                 fingerprint,
             };
 
+            // Within the comparison, the compared directory is the root, and so is given as its own parent.
             let as_top = (ino == top).then(|| named(top, b"/".to_vec()));
             let links = tree.links_of(ino).map(move |(parent, name)| {
                 let path = tree.path_below(top, parent, name)?;
@@ -120,6 +122,7 @@ fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iter
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
+    // An orphan is not lasting either, but here only an inode with a name counts as transient.
     let is_transient =
         |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
     changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))

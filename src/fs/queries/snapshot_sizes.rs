@@ -69,6 +69,7 @@ impl State {
     /// For each spared snapshot, the bytes of its data that the live tree no longer uses. Other snapshots may have the
     /// same data.
     pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
+        // Unlike `newest_of_schedules`, this set is empty in the earlier formats, which spare no snapshot.
         let spared = self.spared_snapshots(None);
         let kept = self.kept_bodies(lengths);
         let bytes_in = |tree: &State| {
@@ -117,6 +118,7 @@ impl State {
         if let Some(schedule) = running {
             self.snapshots.rotate(schedule);
         }
+        // The running schedule is about to get a newer snapshot, so none of its present ones is spared.
         let spared = self.snapshots.newest_of_schedules(running);
         let mut verdict = Verdict::Fits;
         let limit = self.snapshots.counters.memory_bytes_max;
@@ -175,7 +177,8 @@ impl State {
                     bytes: lengths(extent.index).map_or(0, u64::from),
                 });
                 // If the length of the body is unknown, the body reaches at least to the end of this extent.
-                let end_in_body = extent.end(extent.offset.into());
+                let start_in_body = u64::from(extent.offset);
+                let end_in_body = extent.end(start_in_body);
                 body.bytes = body.bytes.max(end_in_body);
             }
         }
@@ -201,8 +204,9 @@ impl State {
         // A copy of a file shares the bodies of its original, and so changes their counts in the index of bodies. If
         // the copy was made and deleted between the two trees, the trees do not differ, but runs of that index were
         // copied. So each extent that was copied between the two trees is charged one run, up to the size of the index.
-        let shared = newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
-        let copied_counts = shared.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
+        let copied_extents =
+            newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
+        let copied_counts = copied_extents.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
         let bodies = copied_counts.saturating_mul(COUNT_BYTES);
 
         // Each closure gets one difference: the key, its value in this tree, and its value in the newer tree.
@@ -243,7 +247,8 @@ fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
 /// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory.
 ///
 /// A name that was created and removed between the two trees is in neither tree, but it has copied a run of the
-/// directory's entries. So each removal is charged one run, up to the size of the directory.
+/// directory's entries. So each removal is charged one run, up to the size of the directory. An entry in such a run
+/// counts half of [`ITEM_BYTES`].
 fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
     // Each name that a directory has ever had has raised `cookie_next`. The names that are no longer there were
     // removed.

@@ -35,6 +35,7 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => {
+                // The suffix is " inside" or " unchanged" for a folder for temporary files, and otherwise empty.
                 default_ttl(inode).map(|seconds| format!("{seconds}{}", inode.default_ttl_ns().suffix()))
             }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
@@ -54,6 +55,7 @@ impl State {
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
 
         let expires = self.expires_of_copy(ino, inode).map(|value| ("user.keelfs.expires", value));
+        // The copy gets the exact duration in nanoseconds, and not the rounded seconds that the attribute shows.
         let default_form = inode.default_ttl_ns().suffix();
         let default_ttl =
             inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_form}")));
@@ -76,6 +78,7 @@ impl State {
             return Some("1".into());
         }
         if let Some(seconds) = self.expires(inode) {
+            // The suffix is " inside" if the deadline holds only inside a folder for temporary files, or else empty.
             return Some(format!("{}{}", seconds.max(1), inode.rare.get().deadline.suffix()));
         }
         // The inode is permanent. In a folder for temporary files, its copy must be made permanent explicitly.
@@ -85,12 +88,12 @@ impl State {
     /// Whether a copy that tar or rsync makes of a permanent inode would get the deadline of a folder for temporary
     /// files. Only files and directories count, because these programs can set no attributes on other inodes.
     fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
-        let has_attributes = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
+        let can_have_xattrs = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
         // The index of all folders saves the walk upwards if there are none. The tree of a snapshot lacks that index.
         let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
-        has_attributes && may_have_folders && self.derived.parents(ino).any(is_inside)
+        can_have_xattrs && may_have_folders && self.derived.parents(ino).any(is_inside)
     }
 
     /// The seconds until the deadline, rounded up. `None` if the inode has no deadline.
@@ -161,7 +164,7 @@ impl State {
         })
     }
 
-    /// All virtual attributes as one object. Absent ones are null.
+    /// The inode's number and its other readable virtual attributes, as one object. Absent ones are null.
     fn info(&self, ino: Ino, inode: &Inode) -> Value {
         json!({
             "ino": ino.0,

@@ -33,8 +33,8 @@ pub(crate) struct Derived {
     /// For each body in use, the total length of the extents that refer to the body; never 0. Bytes that several files
     /// share count once for each file.
     pub(crate) bodies: PackedMap<LogIndex, u64>,
-    /// The inodes that are due to expire, by deadline. Orphans and directories with entries cannot expire, and are left
-    /// out.
+    /// The inodes that have a deadline, in the order of the deadlines. Orphans and directories with entries cannot
+    /// expire, and are left out.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
     /// Ephemeral inodes, by the session with which they end.
     pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
@@ -203,8 +203,8 @@ impl Derived {
 
         // From the bottom up, add the count of each directory to that of its parent.
         for (directory, parent) in top_down.into_iter().rev() {
-            let below = counts.get(&directory).copied().unwrap_or(0);
-            counts.entry(parent).and_modify(|count| *count = count.saturating_add(below));
+            let names_below = counts.get(&directory).copied().unwrap_or(0);
+            counts.entry(parent).and_modify(|count| *count = count.saturating_add(names_below));
         }
         counts
     }

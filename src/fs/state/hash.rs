@@ -129,6 +129,7 @@ impl ser::Serializer for &mut Canonical {
         value.serialize(self)
     }
     fn serialize_seq(self, length: Option<usize>) -> Result<Self, Never> {
+        // serde allows a sequence of unknown length, but the collections of the state all know theirs.
         self.put_length(length.unwrap_or(usize::MAX))?;
         Ok(self)
     }

@@ -27,9 +27,11 @@ impl LastParents {
         *count = count.saturating_add(1);
     }
 
-    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. A directory stays while
-    /// it is the last parent of other items, and is forgotten together with the last of them. `exists` tells whether
-    /// the state still has an inode.
+    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. `exists` tells whether
+    /// the state still has a given inode.
+    ///
+    /// If the inode is a directory that is still the last parent of other items, its own item stays. A later call
+    /// removes that item together with the last of these children.
     pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
         while !self.child_counts.contains_key(&ino) {
             let Some(parent) = self.parents.remove(&ino) else { return };

@@ -56,11 +56,11 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     /// The items in a range of keys, in order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         // The first run may begin below the range, so the search begins at that run's own key.
-        let first = match range.start_bound() {
-            Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(first, _)| Included(first)),
+        let start = match range.start_bound() {
+            Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(run_key, _)| Included(run_key)),
             Unbounded => Unbounded,
         };
-        let runs = self.runs.range::<_, K>((first, range.end_bound()));
+        let runs = self.runs.range::<_, K>((start, range.end_bound()));
         runs.flat_map(move |(_, run)| within(run, &range)).map(|(key, value)| (key, value))
     }
 
@@ -71,6 +71,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
             // The key is below all runs, so the item will begin the first run.
             None => self.lower_first_key(key.clone()),
         };
+        // Neither `?` in this function can return: the run and the position in it were just found.
         let run = self.runs.get_mut(&run_key)?;
 
         match search(run, &key) {
@@ -137,7 +138,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     /// last run, and a small map has no other.
     fn run_of(&self, key: &K) -> Option<(&K, &Run<K, V>)> {
         match self.runs.get_max()? {
-            (first, run) if first <= key => Some((first, run)),
+            (last_run_key, run) if last_run_key <= key => Some((last_run_key, run)),
             _ => self.runs.get_prev(key),
         }
     }
@@ -215,8 +216,9 @@ fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>) -> &mut Vec<(K, V)> {
     writable_with_space(run, 0)
 }
 
-/// As [`writable`], with space for `more` items. The capacity is the next power of two, because allocations of many
-/// different sizes leave gaps in the heap.
+/// As [`writable`], with space for `more` items. The capacity becomes the smallest power of two that suffices, so a run
+/// also shrinks after removals. Only powers of two are used, because allocations of many different sizes leave gaps in
+/// the heap.
 fn writable_with_space<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
     let capacity = run.len().saturating_add(more).next_power_of_two();
     let is_shared = Arc::get_mut(run).is_none();

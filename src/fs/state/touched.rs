@@ -73,6 +73,7 @@ fn missing_names(directory: Ino) -> Object {
 impl State {
     /// What this request touches if it is the next one that is applied to this state.
     pub fn touched(&self, request: &Request) -> Vec<Object> {
+        // No request exceeds this limit, so the default is never used.
         self.touched_up_to(request, usize::MAX).unwrap_or_default()
     }
 
@@ -91,6 +92,7 @@ impl State {
             }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
             Command::EndSession { session, .. } => at_most(limit, self.touched_by_end(*session)),
+            // The arms above cover all commands for which `Command::touched` returns `None`.
             other => at_most(limit, other.touched().unwrap_or_default().into_iter()),
         }
     }
@@ -121,6 +123,7 @@ impl State {
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
                 found.extend([Object::Name(*parent, name.clone()), missing_names(*parent)]);
             }
+            // `add_inode` covers all names of the inode, and so also the name that a lookup has asked for.
             (Query::Lookup { .. } | Query::Attributes { .. }, Ok(Answer::Attributes(attributes))) => {
                 self.add_inode(attributes.ino, &mut found)?;
             }
@@ -165,7 +168,8 @@ impl State {
         (found.len() <= OBJECTS_MAX).then_some(())
     }
 
-    /// Whether this inode has neither extended attributes nor access lists.
+    /// Whether this inode exists, and has neither extended attributes nor access lists. The inode may be in a snapshot,
+    /// whose tree stores it under the number that it had in the live tree.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
         self.tree_of(ino).and_then(|tree| tree.inode(ino.live())).is_ok_and(|inode| inode.xattr_bytes == 0)
     }
@@ -197,6 +201,7 @@ impl Attributes {
             // The only dependency is repeated, to fill the array.
             return Some([SNAPSHOTS; 2]);
         }
+        // A directory always has one name, whatever its `nlink` is.
         let has_one_name = self.kind == FileKind::Directory || self.nlink == 1;
         has_one_name.then(|| [Object::Name(parent, name.clone()), Object::Inode(self.ino)])
     }

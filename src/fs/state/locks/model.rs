@@ -5,8 +5,8 @@
 //! separately. The comparison applies random actions to both, and expects the same replies, holders and queues.
 //!
 //! A [`Claimant`] is the owner of a lock together with its session. A [`LockHolder`] describes a lock, or a request for
-//! one. A `generation` is a fencing token. No test raises the tokens to a log index, so each inode counts its own
-//! exclusive grants.
+//! one. A `generation` is a fencing token. On a node, the tokens follow the log index ([`Locks::raise_tokens`]). These
+//! tests have no log, so the token of an inode is simply the number of its exclusive grants.
 
 use super::*;
 use LockMode::{Exclusive, Shared, Unlock};
@@ -149,13 +149,14 @@ impl Model {
         if is_blocked && !wait {
             return Err(Refusal::LockConflict);
         }
+        // Deadlocks are detected only among POSIX owners.
         if is_blocked && !is_flock(request.owner) && self.reaches(&blockers_in_queue, claimant) {
             return Err(Refusal::Deadlock);
         }
 
         let inode = self.inodes.entry(ino).or_default();
         let reply = if is_blocked {
-            // The owner of a flock loses it while it waits for the other mode.
+            // An owner that already holds a flock loses that lock while it waits for the other mode.
             if is_flock(request.owner) {
                 inode.unlock(claimant, request.range);
             }
@@ -505,7 +506,7 @@ fn locks_beyond_the_limit_and_reversed_ranges_are_refused() {
 
     // Session 1 holds one lock fewer than the limit: the bytes 0 to 2, 4 to 6, and so on.
     let limit = keelfs_base::limits::LOCKS_PER_INODE_MAX as u64;
-    let next_token = 0;
+    let next_token = 0; // Shared grants ignore this argument.
     let mut full = InodeLocks::default();
     for n in 0..limit - 1 {
         full.grant(&posix(1, n * 4, n * 4 + 2, Shared), next_token);
