@@ -27,8 +27,8 @@ const VERSION: u32 = 2;
 
 // The tags of entries.
 const OWNER: u16 = 1;
-const USER: u16 = 2;
-const GROUP: u16 = 4;
+const NAMED_USER: u16 = 2;
+const OWNING_GROUP: u16 = 4;
 const NAMED_GROUP: u16 = 8;
 const MASK: u16 = 16;
 const OTHERS: u16 = 32;
@@ -89,9 +89,9 @@ impl Acl {
         };
         put(OWNER, self.owner, NO_ID);
         for user in &self.users {
-            put(USER, user.permissions, user.id);
+            put(NAMED_USER, user.permissions, user.id);
         }
-        put(GROUP, self.group, NO_ID);
+        put(OWNING_GROUP, self.group, NO_ID);
         for group in &self.groups {
             put(NAMED_GROUP, group.permissions, group.id);
         }
@@ -108,7 +108,7 @@ impl Acl {
         u32::from(self.owner) << 6 | u32::from(group_class) << 3 | u32::from(self.others)
     }
 
-    /// Whether the list is equivalent to a mode.
+    /// Whether the list is equivalent to a mode. Named entries require a mask, so a list without a mask has none.
     pub(crate) fn is_minimal(&self) -> bool {
         self.mask.is_none()
     }
@@ -177,8 +177,8 @@ impl<'a> AclParser<'a> {
     /// Read all entries. `None` if they are no valid list.
     fn list(mut self) -> Option<Acl> {
         let owner = self.take(OWNER)?.permissions;
-        let users = self.take_named(USER)?;
-        let group = self.take(GROUP)?.permissions;
+        let users = self.take_named(NAMED_USER)?;
+        let group = self.take(OWNING_GROUP)?.permissions;
         let groups = self.take_named(NAMED_GROUP)?;
         let mask = self.take(MASK).map(|entry| entry.permissions);
         let others = self.take(OTHERS)?.permissions;

@@ -73,8 +73,8 @@ impl State {
         let file = self.file(ino)?;
         // A file without a name is refused. Another writer that expected the same version may have renamed a new file
         // over this one (`user.keelfs.replace-if`), and only one of the two writers may succeed.
-        let named_file = self.linked_inode(ino)?;
-        check_version(named_file, Expected::Version(expected))?;
+        self.linked_inode(ino)?;
+        check_version(file, Expected::Version(expected))?;
         self.check_quotas_for_data(ino, length, file.allocated())
     }
 
@@ -120,8 +120,9 @@ impl State {
 
                 let was_temporary = file.expires_inside();
                 self.change_deadline(entry, dentry.ino, expiry);
-                // A put without an expiry has just cleared the deadline. That must not make a file in a folder for
-                // temporary files permanent. So such a file gets the deadline that a new file there would get.
+                // If `expiry` is `Clear`, the file has just lost its deadline. But a put must not make a file in a
+                // folder for temporary files permanent. So such a file gets the deadline that a new file there would
+                // get. The call does nothing if the file still has a deadline.
                 if was_temporary {
                     self.inherit_folder_deadline(entry, parent, dentry.ino);
                 }
@@ -130,6 +131,7 @@ impl State {
             (None, Expected::Version(version)) if version != LogIndex(0) => Err(Refusal::NoSuchName),
             (None, _) => {
                 self.check_quotas_for_name(parent, Total::file(length))?;
+                // A put has no umask: the client sends the mode that it wants.
                 let requested = RequestedMode { mode, umask: 0 };
                 let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
                 self.set_first_deadline(entry, ino, expiry);

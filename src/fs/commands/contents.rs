@@ -59,7 +59,8 @@ impl State {
         self.write(entry, ino, end_of_file, length)
     }
 
-    /// Replace the whole content by the body of the entry.
+    /// Replace the whole content by the body of the entry. Write-behind queues no command that does this, so unlike in
+    /// [`State::put_data`], the data always begins at the start of the body.
     pub(super) fn replace_content(&mut self, entry: &Entry, ino: Ino, length: u32) {
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
@@ -105,8 +106,9 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // Defragmentation leaves a *correction*, which makes up for its changes in the hash of the file's extents. A
-        // file without data has no defragmented extents any more, so its correction goes too.
+        // Defragmentation changes the extents of a file, and so their hash. It stores a *correction*, a number that
+        // cancels this change of the hash (see `rewrite.rs`). A file without data has no defragmented extents any more,
+        // so its correction is removed.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }

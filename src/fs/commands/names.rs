@@ -99,6 +99,7 @@ impl State {
     /// range that was reserved for the mount; then the number is `entry.made`.
     pub(super) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
         let ino = entry.made.unwrap_or(Ino(self.next_ino));
+        // A reserved number may be far below `next_ino`, which must never fall.
         self.next_ino = self.next_ino.max(ino.0.saturating_add(1));
         self.put_inode(ino, inode);
         ino
@@ -117,7 +118,8 @@ impl State {
     /// Give a further name to a file that still has a name.
     pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let inode = self.inode(ino)?;
-        // A directory is refused in any case, but with another error, by `check_link`.
+        // A directory passes this check even if it has no name, so that `check_link` refuses all directories with the
+        // same error, `NotPermitted`.
         if !inode.is_linked() && !inode.is_directory() {
             return Err(Refusal::NoSuchName);
         }
@@ -147,10 +149,12 @@ impl State {
 
     /// Give a file this name, after the caller has checked it.
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
-        // These three steps must see whether the file had a name so far: it stops being an orphan; it may enter or
-        // leave a folder for temporary files; and the new file of `keelfs update --rename` becomes ephemeral.
+        // The next three calls come before the name is added, because each must see whether the file had a name so far.
+        // An orphan stops being one.
         self.remove_holders(ino);
+        // The file may enter or leave a folder for temporary files.
         self.update_deadline_before_link(entry, ino, parent);
+        // The new file of `keelfs update --rename` becomes ephemeral with its first name.
         self.begin_draft(entry, ino, name);
 
         self.add_name(entry, parent, name, ino);
@@ -257,6 +261,7 @@ impl State {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
         // A deadline from a folder for temporary files holds only inside the folder, so it ends with the last name.
+        // That matters to `check_lockable`, which takes an orphan with such a deadline to be a file that has expired.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
@@ -316,7 +321,8 @@ impl State {
     }
 }
 
-/// A new inode that inherits from a directory. Its link count includes one name, which the caller adds.
+/// A new inode that inherits from a directory. Its link count includes one name, which the caller adds. A new directory
+/// has a second link, its own `.`.
 pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
     let inherits_group = directory.mode & SETGID != 0;
     let is_directory = matches!(kind, InodeKind::Directory { .. });

@@ -44,7 +44,8 @@ impl State {
 
     /// A recall with this cause for each delegation that has borrowed this inode, or something below it.
     pub fn delegations_below(&self, ino: Ino, cause: Cause) -> Vec<Blocked> {
-        // A session has a share in each inode that it has borrowed, and in each directory above these.
+        // A session has a share in each inode that it has borrowed, and in each directory above these. A borrowed
+        // file without a name has no directory above it, so for the root all delegations count, whatever their shares.
         let is_below = |session| ino == Ino::ROOT || self.delegations.shares.contains(&(ino, session));
         let below = self.delegations.active.iter().filter(|(session, _)| is_below(**session));
         below.map(|(_, delegation)| Blocked { delegation: delegation.id, cause }).collect()
@@ -77,6 +78,7 @@ impl State {
         // First the commands that conflict with more than their *operands*, the inodes and names that they mention.
         let mut found = match command {
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
+            // A snapshot captures the whole tree as a view does, so it must contain all queued changes.
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
             // After this command, the directory may no longer be a folder for temporary files. Files that are queued
             // below it were created while it still was one, so they must arrive first.
@@ -84,7 +86,7 @@ impl State {
                 self.delegations_below(*ino, Cause::Inode(*ino))
             }
             // A delegation reserves space in the quotas above its inodes. Quotas do not refuse the steps that build a
-            // restored tree, so these could use up that space.
+            // restored tree, so a restore could take the space on which the holder's queued changes rely.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),
         };
@@ -122,15 +124,17 @@ impl State {
     fn is_expiry_that_can_wait(&self, command: &Command) -> bool {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
-        self.format >= UNCHANGED_FORMAT && (!is_late || self.inodes.get(ino).is_some_and(Inode::expires_inside))
+        let is_in_folder = || self.inodes.get(ino).is_some_and(Inode::expires_inside);
+        let has_expiry_cause = self.format >= UNCHANGED_FORMAT;
+        has_expiry_cause && (is_in_folder() || !is_late)
     }
 
     /// The expiries that a leader should propose now. The expiry of a borrowed inode is refused, and only recalls the
-    /// delegation. To save entries, such an expiry is listed only if its recall is not made already, and is not made by
-    /// an earlier expiry in the list.
+    /// delegation. To save entries, such an expiry is left out if all its delegations are recalled already, or will be
+    /// recalled by earlier expiries in the list.
     pub(super) fn due_expiries(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
         // The delegations that the expiries listed so far will recall.
-        let mut recalled = BTreeSet::new();
+        let mut to_be_recalled = BTreeSet::new();
         let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         expired.filter(|(_, ino)| !self.waits_for_unlock(*ino)).filter_map(move |&(deadline, ino)| {
             let expiry = Command::Expire { ino, deadline };
@@ -141,16 +145,16 @@ impl State {
             if now.0.saturating_sub(deadline.0) < EXPIRY_RECALL_DELAY_NS {
                 return None;
             }
-            let is_further =
-                |blocked: &&Blocked| self.is_new_recall(**blocked) && !recalled.contains(&blocked.delegation);
-            let further = conflicts.iter().find(is_further)?;
-            recalled.insert(further.delegation);
+            let needs_recall =
+                |blocked: &&Blocked| self.is_new_recall(**blocked) && !to_be_recalled.contains(&blocked.delegation);
+            let recall = conflicts.iter().find(needs_recall)?;
+            to_be_recalled.insert(recall.delegation);
             Some(expiry)
         })
     }
 
-    /// Whether this recall would tell the holder something new: that the delegation is recalled, or that a client
-    /// waits.
+    /// Whether this recall would tell the holder something new. [`Cause::Expiry`] says only that the delegation is
+    /// recalled. The other causes of a conflict also say that a client waits.
     fn is_new_recall(&self, Blocked { delegation, cause }: Blocked) -> bool {
         let Some((_, found)) = self.delegations.find(delegation) else { return false };
         if cause == Cause::Expiry { found.recalled.is_none() } else { !found.is_awaited() }

@@ -24,16 +24,16 @@ impl State {
         // The new extents, each with its offset in the file.
         let mut moved: Vec<(u64, Extent)> = Vec::new();
         let mut body_offset = 0_u32;
-        for copied in extents {
-            // The copy of the whole extent in the new body. The file gets only those parts of it that are still
-            // current.
-            let copy = Extent { length: copied.length, index: entry.index, offset: body_offset };
-            for (from, to) in self.unchanged_ranges(*ino, *copied) {
-                if let Some((start, part)) = copy.clip(copied.start, from, to) {
+        for source in extents {
+            // The copy of the whole extent in the new body. The file gets only those parts of the copy that no client
+            // has changed since the leader's read.
+            let copy = Extent { length: source.length, index: entry.index, offset: body_offset };
+            for (from, to) in self.unchanged_ranges(*ino, *source) {
+                if let Some((start, part)) = copy.clip(source.start, from, to) {
                     push_or_join(&mut moved, start, part);
                 }
             }
-            body_offset = body_offset.saturating_add(copied.length);
+            body_offset = body_offset.saturating_add(source.length);
         }
 
         for (start, extent) in moved {
@@ -42,13 +42,13 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The ranges `from..to` of the file that still refer to the bytes of the extent that the leader has read.
-    fn unchanged_ranges(&self, ino: Ino, copied: CopiedExtent) -> impl Iterator<Item = (u64, u64)> + '_ {
-        let read = Extent { length: copied.length, index: copied.index, offset: copied.offset };
-        self.clipped_extents(ino, copied.start, copied.end()).filter_map(move |(from, current)| {
+    /// The ranges `from..to` of the file that still refer to the bytes of `source`, an extent that the leader has read.
+    fn unchanged_ranges(&self, ino: Ino, source: CopiedExtent) -> impl Iterator<Item = (u64, u64)> + '_ {
+        let as_read = Extent { length: source.length, index: source.index, offset: source.offset };
+        self.clipped_extents(ino, source.start, source.end()).filter_map(move |(from, current)| {
             let to = current.end(from);
             // The range is unchanged if the extent that was read, cut to this range, is the current extent.
-            let is_unchanged = read.clip(copied.start, from, to) == Some((from, current));
+            let is_unchanged = as_read.clip(source.start, from, to) == Some((from, current));
             // A deliberate bug, which the simulation must find: the rewrite undoes the writes since the leader's read.
             let skips_check = bugs::is_enabled(Bug::RewriteOvertakesWrite);
             (is_unchanged || skips_check).then_some((from, to))
@@ -58,8 +58,8 @@ impl State {
     /// Put a new extent in place of the old ones, and adjust the correction so that the file keeps its fingerprint.
     fn move_range(&mut self, ino: Ino, start: u64, extent: Extent) {
         let end = extent.end(start);
-        // An old extent that reaches beyond the range is cut, and its remainder has a new hash. One more byte on each
-        // side includes these remainders.
+        // An old extent that reaches beyond the range is cut, and its remainder has a new hash. `hash_of_extents`
+        // counts every extent that overlaps its range, so one more byte on each side includes the whole remainders.
         let hash_around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
 
         let before = hash_around(self);

@@ -49,7 +49,8 @@ impl State {
         }
         let pieces = self.checked_pieces(entry, transaction.pieces())?;
 
-        // The position in an `Aborted` reply counts the checks, and then the steps.
+        // The position in an `Aborted` reply counts the checks, and then the steps. So both loops take their numbers
+        // from this one iterator.
         let mut positions = 0..=u32::MAX;
         for (check, position) in checks.iter().zip(&mut positions) {
             if let Err(why) = self.evaluate(check) {
@@ -151,6 +152,8 @@ impl State {
             parent: at.parent,
             name: &at.name,
             expected: Expected::Anything,
+            // As for a put without an expiry: an existing file loses a deadline of its own, and a new file keeps the
+            // deadline that it inherits.
             expiry: ExpiryChange::Clear,
             mode,
         };
@@ -186,9 +189,10 @@ impl State {
     fn versions_to_exceed(&self, after: &State, steps: &[Step], changed: Vec<Ino>) -> BTreeMap<Ino, LogIndex> {
         // If a step has given an inode a new version, that is the index of this entry so far. The final version must
         // exceed the inode's version before the transaction.
-        let has_index = |ino: &Ino| after.version_of(*ino) == after.applied;
+        let entry_index = after.applied;
+        let has_new_version = |ino: &Ino| after.version_of(*ino) == entry_index;
         let mut floors: BTreeMap<_, _> =
-            changed.into_iter().filter(has_index).map(|ino| (ino, self.version_of(ino))).collect();
+            changed.into_iter().filter(has_new_version).map(|ino| (ino, self.version_of(ino))).collect();
 
         // An inode that has taken the name of another inode must also exceed the version of that inode.
         for at in steps.iter().filter_map(Step::target) {

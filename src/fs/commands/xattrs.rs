@@ -57,10 +57,10 @@ impl State {
 
     /// Check that the inode stays within its limits if the attribute gets this value. `None` stands for its removal.
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
-        let total = self.xattr_bytes_after(ino, name, value) as usize;
+        let total_after = self.xattr_bytes_after(ino, name, value) as usize;
         let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
         let must_check_list = is_new && self.format >= LIST_LIMIT_FORMAT;
-        if total > XATTRS_BYTES_MAX || (must_check_list && !self.list_fits(ino, name, total)) {
+        if total_after > XATTRS_BYTES_MAX || (must_check_list && !self.list_fits(ino, name, total_after)) {
             Err(Refusal::XattrsFull)
         } else {
             Ok(())
@@ -68,12 +68,12 @@ impl State {
     }
 
     /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. With a longer list that call
-    /// would fail, and programs that copy the file would copy none of its attributes. `total` is the length of all
-    /// names and values.
-    fn list_fits(&self, ino: Ino, new_name: &[u8], total: usize) -> bool {
-        // The list has a NUL after each name, so it is at most twice as long as the names are. For most inodes, that
-        // bound is enough, and the names need not be visited.
-        if total.saturating_mul(2) <= XATTR_LIST_BYTES_MAX {
+    /// would fail, and programs that copy the file would copy none of its attributes. `total_after` is the length of
+    /// all names and values, including those of the new attribute.
+    fn list_fits(&self, ino: Ino, new_name: &[u8], total_after: usize) -> bool {
+        // The list consists of the names, each followed by a NUL. No name is empty, so the list is at most twice as
+        // long as `total_after`. For most inodes, that bound is enough, and the names need not be visited.
+        if total_after.saturating_mul(2) <= XATTR_LIST_BYTES_MAX {
             return true;
         }
         let names = self.xattrs_of(ino).map(|(name, _)| &name[..]).chain([new_name]);
@@ -127,8 +127,9 @@ pub(crate) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
     u32::try_from(name.len().saturating_add(value.len())).unwrap_or(u32::MAX)
 }
 
+/// Refuse a malformed name, and the name of a virtual attribute or of an access control list.
 fn check_name(name: &Bytes) -> Result<(), Refusal> {
-    let valid = !name.is_empty() && name.len() <= XATTR_NAME_BYTES_MAX && !name.contains(&0);
-    let stored = syntax::virtual_name(name).is_none() && AclKind::named(name).is_none();
-    if valid && stored { Ok(()) } else { Err(Refusal::Invalid) }
+    let is_well_formed = !name.is_empty() && name.len() <= XATTR_NAME_BYTES_MAX && !name.contains(&0);
+    let is_reserved = syntax::virtual_name(name).is_some() || AclKind::named(name).is_some();
+    if is_well_formed && !is_reserved { Ok(()) } else { Err(Refusal::Invalid) }
 }

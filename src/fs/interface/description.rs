@@ -60,7 +60,7 @@ pub(crate) enum Senders {
 /// What a command does with an inode or a name.
 #[derive(Clone, Copy)]
 pub(crate) enum Operand<'a> {
-    /// The command changes the inode.
+    /// The command changes the inode, or is treated as if it did.
     Inode(Ino),
     /// The command changes the name, its directory, and the inode at the name.
     Name(Ino, &'a Name),
@@ -216,6 +216,7 @@ impl Command {
                 let growth = if only_frees { NoGrowth } else { Grows };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Costly, NoEvent)
             }
+            // The source does not change, but is treated like the target: its cached answers are outdated too.
             Command::CopyRange { from, to, .. } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
             }
@@ -260,6 +261,7 @@ impl Command {
             Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => {
                 since(FORMAT_MIN, Readers, Only([Read(*ino)]), NoBody, NoGrowth, Cost::Locks(*ino), NoEvent)
             }
+            // The new file inherits from the directory, but gets no name in it. So the directory is only read.
             Command::MakeNameless { parent, .. } => {
                 since(3, Writers, Only([Read(*parent)]), NoBody, Grows, Cheap, NoEvent)
             }
@@ -286,6 +288,7 @@ impl Command {
             }
             Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
+            // The content is stored already, in the source file, and the command removes that file.
             Command::PutFile { parent, source: (source_name, _), name, expiry, .. } => {
                 let operands = Only([Name(*parent, source_name), Name(*parent, name)]);
                 since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, Close)
@@ -309,6 +312,7 @@ impl Command {
             Command::Rewrite(rewrite) => {
                 since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
             }
+            // No inode has the number `Ino::SNAPSHOTS`. It stands for all cached answers about snapshots.
             Command::Snapshot(command) => {
                 let senders = command.senders();
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
@@ -320,6 +324,7 @@ impl Command {
             Command::SetUnchangedTtl { ino, .. } => {
                 since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
+            // The content is stored already, in the pieces. They are operands because the command deletes them.
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
                 since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Close)
@@ -467,6 +472,7 @@ impl Queued {
                     operands.extend(description.operands);
                     body_length = body_length.saturating_add(description.body_length);
                 }
+                // `State::may_take_long` ignores this value, and evaluates the cost of each change instead.
                 Cheap
             }
         };

@@ -6,8 +6,10 @@
 use super::types::{SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The first format in which mounts report the programs that an outage has hit. From this format on, the session of any
-/// silent mount also lives on while nobody needs what it holds ([courtesy](crate::COURTESY_NS)).
+/// The first format in which mounts report the programs that an outage has hit.
+///
+/// This format also extends [courtesy](crate::COURTESY_NS), by which the session of a silent mount lives on while
+/// nobody needs what the session holds. In earlier formats, only a mount with a delegation could get courtesy.
 pub const OUTAGES_FORMAT: u32 = 13;
 
 /// What has happened to a program.

@@ -45,7 +45,7 @@ pub enum Virtual {
     Change,
     /// Replaces the content, if the file has the given version.
     Cas,
-    /// The version that the target of this file's next rename must have.
+    /// A condition for this file's next rename: the version that the file which the rename replaces must have.
     ReplaceIf,
     /// The time until the inode expires.
     Ttl,
@@ -190,8 +190,11 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     }
 }
 
-/// Parse `DURATION inside` or `DURATION unchanged`, which make the directory a folder for temporary files, or a plain
-/// `DURATION`.
+/// Parse a value of `default-ttl`: a plain `DURATION`, or one with a word that makes the directory a folder for
+/// temporary files. With `DURATION inside`, files expire so long after their creation; with `DURATION unchanged`, so
+/// long after their last change.
+///
+/// A duration of 0 clears the setting in all three forms. For the two forms with a word, the state machine does that.
 fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
     if let Some(duration) = strip_inside(value) {
         return Ok(Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? });

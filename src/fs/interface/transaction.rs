@@ -16,8 +16,8 @@ pub struct Transaction {
     ///
     /// A version is a log index, and no two files may have the same version. But a transaction has only one index. So
     /// when it changes several files, the further files take over the versions of its pieces, each of which was
-    /// uploaded by an entry of its own. If the steps have too few usable pieces for that, the client adds these spare
-    /// ones.
+    /// uploaded by an entry of its own. A file's version must never fall, so the piece must be newer than the file. If
+    /// the steps have too few pieces, or too old ones, the client adds these spare ones.
     pub spares: Vec<Ino>,
 }
 
@@ -82,7 +82,8 @@ impl Transaction {
         written.chain(&self.spares).copied()
     }
 
-    /// The directory of each name in the checks and the steps, so that the caller can replace these inode numbers.
+    /// The directory of each name in the checks and the steps. The references are mutable because a node must translate
+    /// these inode numbers for a client with a scoped certificate, which sees its own directory as the root.
     pub fn directories_mut(&mut self) -> Vec<&mut Ino> {
         let checked = self.checks.iter_mut().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
         let changed = self.steps.iter_mut().flat_map(|step| match step {

@@ -20,7 +20,8 @@ pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 pub const WITNESSES_FORMAT: u32 = 14;
 /// From this format on, a directory can be a folder for temporary files.
 pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
-/// The first format with the commands that `keelfs update` needs for large contents and new files.
+/// The first format with the commands `ReplaceStaged` and `SetNamelessExpiry`, which `keelfs update` needs for large
+/// contents and for new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
 /// From this format on, idle mounts may renew their sessions seldom, and an idle leader may propose fewer ticks.
 pub(crate) const IDLE_FORMAT: u32 = 15;

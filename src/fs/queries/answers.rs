@@ -71,8 +71,8 @@ impl State {
         self.attributes(self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino)
     }
 
-    /// Walk a path from the directory `root`. As in POSIX paths, empty components and `.` are ignored, and the parent
-    /// of the root is the root.
+    /// Walk a path from the directory `root`: the root of the tree, or the directory of a scoped certificate. As in
+    /// POSIX paths, empty components and `.` are ignored, and `..` does not lead above `root`.
     pub(super) fn resolve(&self, root: Ino, path: &[u8]) -> Result<Attributes, Refusal> {
         let mut at = root;
         for component in path.split(|byte| *byte == b'/') {
@@ -180,14 +180,16 @@ impl State {
         }
 
         // Begin with the block that contains `offset`, and skip each block that an extent reaches into.
-        let mut block = offset.saturating_sub(offset.checked_rem(block_bytes).unwrap_or(0));
-        for (start, extent) in self.extents_within(ino, block, size) {
-            if start >= block.saturating_add(block_bytes) {
+        let mut block_start = offset.saturating_sub(offset.checked_rem(block_bytes).unwrap_or(0));
+        for (extent_start, extent) in self.extents_within(ino, block_start, size) {
+            let is_block_empty = extent_start >= block_start.saturating_add(block_bytes);
+            if is_block_empty {
                 break;
             }
-            block = extent.end(start).checked_next_multiple_of(block_bytes).unwrap_or(size);
+            block_start = extent.end(extent_start).checked_next_multiple_of(block_bytes).unwrap_or(size);
         }
-        Ok(Some(block.max(offset).min(size)))
+        // The empty block may begin before `offset`, or beyond the end of the file.
+        Ok(Some(block_start.max(offset).min(size)))
     }
 }
 

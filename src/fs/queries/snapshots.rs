@@ -10,8 +10,8 @@ use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
-    /// The snapshots that contain the directory `ino` at or below the directory `within`, oldest first. Both are
-    /// numbers of the live tree.
+    /// The snapshots that contain the directory `ino`, oldest first. A directory can move, so a snapshot counts only if
+    /// `ino` is at or below the directory `within` in that snapshot. Both are numbers of the live tree.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
         let mut entries = Vec::new();
         for Snapshot { record, tree, .. } in self.snapshots.all() {
@@ -26,8 +26,8 @@ impl State {
     }
 
     /// A mount shows the snapshots of each directory under the name `.snapshots`, unless a real entry has that name.
-    /// This finds the path of an empty real directory that hides the snapshots in this way. `None` if there is no such
-    /// directory, or no snapshot.
+    /// This finds the path of a real directory that hides the snapshots in this way and is empty, so that the user can
+    /// be advised to remove it. `None` if there is no such directory, or no snapshot.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;

@@ -15,7 +15,8 @@ use itertools::Either;
 use serde::Serialize;
 use std::ops::RangeBounds;
 
-/// Invariant I11 of the state: `sum` is the wrapping sum of the hashes of all items.
+/// `sum` is always the wrapping sum of the hashes of all items. That is invariant I11 in the list at
+/// [`State`](super::State).
 #[derive(Clone)]
 pub(crate) struct HashedMap<K, V> {
     map: PackedMap<K, V>,
@@ -119,11 +120,12 @@ impl<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize> HashedMap<K, V> {
         sum == other.sum
     }
 
-    /// As [`HashedMap::diff`], but checked against the sums. If the check fails, all items are compared instead.
+    /// As [`HashedMap::diff`], but for the case that this fast comparison has a bug: if the sums show that it misses a
+    /// difference, all items are compared one by one instead.
     ///
-    /// A Raft snapshot stores each snapshot of the tree as its differences from a newer tree. If a bug in the fast
-    /// comparison dropped a difference, that would be noticed only when the Raft snapshot is loaded. By then, the
-    /// entries from which the tree could be rebuilt are purged.
+    /// This is for writing a Raft snapshot, which stores each snapshot of the tree as its differences from a newer
+    /// tree. A missing difference would be noticed only when the Raft snapshot is loaded. By then, the entries from
+    /// which the tree could be rebuilt are purged.
     pub(crate) fn verified_diff<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
         if self.diff_is_complete(other) {
             Either::Left(self.diff(other, None))

@@ -159,6 +159,8 @@ impl Inode {
         }
     }
 
+    /// Whether the inode is a folder for temporary files. [`ExpirySetting::inside`] covers both words that make a
+    /// directory such a folder, `inside` and `unchanged`.
     pub(crate) fn is_temporary_folder(&self) -> bool {
         self.default_ttl_ns().inside().is_some()
     }
@@ -175,12 +177,12 @@ impl Inode {
     }
 
     /// For a directory, the last entry that gave it another name, or exchanged all its entries with those of another
-    /// directory. Some changes of the deadlines below the directory count as moves too. 0 if there was no move, or the
-    /// inode is no directory.
+    /// directory. 0 if there was no move, or the inode is no directory. An entry may also count as a move if it ends
+    /// deadlines that inodes below the directory had from a folder, so that the next backup saves these inodes.
     ///
-    /// Such a move changes the paths of all inodes below the directory, but not these inodes themselves. Incremental
-    /// backups find them by this value. Moves before format 5 are not recorded, so the entry that raises the state to
-    /// that format counts as a move of the root.
+    /// A move changes the paths of all inodes below the directory, but not these inodes themselves. Incremental backups
+    /// find them by this value. Moves before format 5 are not recorded, so the entry that raises the state to that
+    /// format counts as a move of the root.
     pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }

@@ -42,6 +42,7 @@ impl State {
     pub(super) fn older_than<'a>(&'a self, newer: &'a State) -> impl Iterator<Item = Older> {
         // Each item of these iterators is a key, its value in this tree, and its value in the newer tree.
         let inodes = self.inodes.verified_diff(&newer.inodes);
+        // The dentries are visited twice, so this closure makes an iterator for each visit.
         let dentries = || self.dentries.verified_diff(&newer.dentries);
         let extents = self.extents.verified_diff(&newer.extents);
         let xattrs = self.xattrs.verified_diff(&newer.xattrs);
@@ -50,8 +51,8 @@ impl State {
 
         // All differing dentries are removed before any is added, because the import also maintains an index of the
         // names by *cookie*, their position in the directory. After two directories have exchanged their entries, one
-        // cookie can belong to different names in the two trees. If the old name were added first, the removal of the
-        // new name would delete the old name from that index.
+        // cookie can belong to the name `a` in the newer tree, and to `b` in this tree. If the import added `b` first,
+        // the removal of `a` would then delete that cookie, and with it `b`, from the index.
         let removed_dentries = dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None)));
         let added_dentries =
             dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old))));

@@ -18,7 +18,7 @@ pub(crate) struct Outages {
     pub courtesies: HashedMap<SessionId, Courtesy>,
     /// The release and the options of each registered mount.
     pub mounts: HashedMap<SessionId, MountProfile>,
-    /// The sessions of mounts that have expired most recently. The replies of these sessions are kept.
+    /// The most recently expired sessions of mounts, which are kept for their replies.
     pub ended: HashedMap<SessionId, Session>,
     /// The programs that mounts have fenced or restarted. A mount reports several programs in one entry, so the key is
     /// the index of that entry, and the position of the program in the report.

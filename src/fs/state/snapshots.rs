@@ -35,8 +35,9 @@ pub struct Counters {
     pub(crate) next_number: u32,
     /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots. Such a copy makes snapshots take more
-    /// memory even if the copy is deleted again, so the estimate of their memory needs this count.
+    /// How many extents were copied between files while there were snapshots. The estimate of the snapshots' memory
+    /// needs this count: a copy changes the live tree's index of bodies, so the snapshots no longer share the changed
+    /// parts of that index with the live tree. That remains so even if the copy is deleted again.
     pub(crate) shared_extents: u64,
 }
 
@@ -118,8 +119,8 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list = Arc::new(kept);
     }
 
-    /// The index of the newest snapshot of each schedule. `running` is a schedule that is about to take a newer
-    /// snapshot, and is left out.
+    /// The index of the newest snapshot of each schedule. These are the snapshots to spare when the cluster makes room.
+    /// `running` is a schedule that is about to take a newer snapshot, so none of its present snapshots is listed.
     pub fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         let mut newest = BTreeMap::new();
         for record in self.records() {
