@@ -14,6 +14,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Create or replace a file. After an error or a power failure, it has the old content or the new one.
+///
+/// The temporary file has the path of `file`, with `new` in place of the extension. It is created with the permission
+/// bits `mode`, less the umask.
 pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     let temporary_path = file.with_extension("new");
     let mut temporary = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary_path)?;

@@ -70,8 +70,9 @@ pub const QUOTAS_ANSWER_MAX: usize = 256;
 /// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). An answer names a directory with a longer path by
 /// its inode.
 pub const PATH_BYTES_MAX: usize = 4095;
-/// Largest total of the names in two directories that exchange their contents, in bytes. The limit exists because one
-/// log entry moves all these names. Each name counts with its length plus [`EXCHANGED_NAME_BYTES`].
+/// To make a restored tree visible in one step, a directory *exchanges* its contents with those of a subdirectory. This
+/// is the largest total of the names in the two directories, in bytes. The limit exists because one log entry moves all
+/// these names. Each name counts with its length plus [`EXCHANGED_NAME_BYTES`].
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 /// What each name adds to that total besides its own length, in bytes.
 pub const EXCHANGED_NAME_BYTES: usize = 16;
@@ -104,7 +105,7 @@ pub const SESSION_FILES_COUNTED_MAX: usize = 1000;
 pub const LOCK_ANSWER_ENTRIES_MAX: usize = 1000;
 /// … or this size of all paths, in bytes …
 pub const LOCK_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
-/// … or this number of inodes and names that were examined.
+/// … or this amount of work: one step for each examined inode, and one for each name on the inode's paths.
 pub const LOCK_ANSWER_STEPS_MAX: usize = 200_000;
 
 /// How long an idle session lives, in nanoseconds of cluster time.
@@ -130,8 +131,8 @@ pub const LOSSES_MAX: usize = 32;
 pub const LOSS_PATHS_MAX: usize = 8;
 /// Longest such path, in bytes.
 pub const LOSS_PATH_BYTES_MAX: usize = 512;
-/// The cluster keeps the replies of so many mounts whose sessions have expired. From the replies, a mount that returns
-/// learns which of its commands were executed.
+/// Highest number of expired sessions of mounts for which the cluster still keeps the replies to commands. From these
+/// replies, a mount that returns learns which of its commands were executed.
 pub const ENDED_SESSIONS_MAX: usize = 256;
 /// The cluster remembers so many programs that mounts have fenced or restarted.
 pub const INCIDENTS_MAX: usize = 256;
@@ -178,7 +179,8 @@ pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 /// empty piece whose log index becomes the file's version.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
-/// Largest content of one compare-and-swap on a mount, in bytes.
+/// Largest content of one compare-and-swap on a mount, in bytes. A program passes such a content in parts, which the
+/// mount *stages*: it collects them in memory until the swap.
 pub const STAGED_CONTENT_BYTES_MAX: usize = 64 << 20;
 /// The most memory that a mount uses for all such contents, in bytes.
 pub const STAGED_BYTES_MAX: usize = 4 * STAGED_CONTENT_BYTES_MAX;
@@ -279,6 +281,7 @@ pub fn within_open_files(wanted: usize, divisor: usize) -> usize {
     wanted.min(files_max / divisor)
 }
 
+// The cs733 gateway has room for two contents of the largest size at once, and such a content counts as large.
 const _: () = assert!(CS733_LARGE_BYTES_MAX >= 2 * BODY_BYTES_MAX && CS733_SMALL_BYTES < BODY_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX > XATTR_VALUE_BYTES_MAX + XATTR_NAME_BYTES_MAX);
 const _: () = assert!(XATTR_VALUE_BYTES_MAX <= XATTRS_BYTES_MAX);
@@ -293,7 +296,7 @@ const _: () = assert!(
 );
 // A mount has room for the largest write.
 const _: () = assert!(FUSE_REQUESTS_MAX > BODY_BYTES_MAX / FUSE_REQUEST_DATA_BYTES + 1);
-// A frame has room for a full AppendEntries request, and for one more body.
+// The body of a frame has room for a full AppendEntries request, with a margin of one entry's body.
 const _: () = assert!(APPEND_BYTES_MAX + BODY_BYTES_MAX <= FRAME_BODY_BYTES_MAX);
 // A segment has room for eight entries of the largest size.
 const _: () = assert!((BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64 * 8 < SEGMENT_BYTES);

@@ -95,6 +95,7 @@ pub fn is_only_thread(tid: u32) -> bool {
 
 /// Whether all threads of a process are exiting, or have ended.
 pub fn is_ending(pid: u32) -> bool {
+    // If the threads cannot be listed, the process has either ended or is hidden. `has_ended` tells these cases apart.
     let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };
     numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
 }
@@ -117,13 +118,15 @@ pub fn sid_of(tid: u32) -> u32 {
     u32::try_from(sid).unwrap_or(0)
 }
 
-/// The id of a thread's process. For an unknown thread (0), the result is 0 too.
+/// The id of a thread's process. For an unknown thread (0), the result is 0 too. `None`: the thread has ended, or is
+/// hidden from this process.
 pub fn process_of(tid: u32) -> Option<u32> {
     if tid == 0 {
         return Some(0);
     }
     // The main thread has the id of its process, so its status need not be read. tgkill(2) takes the ids of a process
     // and of one of its threads, so with the same id twice, it succeeds only for a main thread.
+    // It also fails for a main thread that this process may not signal. The status gives the right id in that case too.
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
@@ -135,7 +138,7 @@ pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
     entries.into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path())
 }
 
-/// The ids of all processes.
+/// The ids of all processes that `/proc` lists. Empty without `/proc`.
 pub fn processes() -> impl Iterator<Item = u32> {
     std::fs::read_dir("/proc").into_iter().flat_map(numbers_in)
 }

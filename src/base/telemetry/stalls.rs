@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 /// The words with which both warnings begin.
 pub const REPORT: &str = "the thread of all tasks";
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The most processor time that the thread may use while another task is waiting to run.
+/// The most processor time that the thread may use while another task is waiting to run. It is well below the time of a
+/// lease, because a lease can run out while the task that extends it is waiting.
 const COMPUTED_MAX: Duration = LEASE_TIME.checked_div(2).unwrap();
 
 /// The longest delay that [`measure`] has seen, in microseconds.

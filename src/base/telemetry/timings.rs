@@ -63,6 +63,7 @@ pub struct Histogram {
 
 impl Timings {
     /// Counters for the kinds of operations with these names. A kind with an empty name is counted, but not reported.
+    /// Empty names fill the gaps if the numbers of the kinds are given, as those of FUSE requests are by the kernel.
     pub fn new(names: &'static [&'static str]) -> Timings {
         Timings { names, counters: std::iter::repeat_with(Counters::default).take(SHARDS * names.len()).collect() }
     }
