@@ -35,7 +35,8 @@ enum BodySource {
 }
 
 impl Shared {
-    /// The entries of `from..to` that the log holds, up to `bytes_max` of them but at least one entry.
+    /// The entries of `from..to` that the log holds. The result is cut where their commands, and their bodies if these
+    /// are read, would exceed `bytes_max` bytes. The first entry is returned whatever its size.
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize, with_bodies: bool) -> Result<Vec<Entry>, StorageError> {
         loop {
             let located = self.locate_entries(from, to, bytes_max, with_bodies)?;
@@ -121,6 +122,7 @@ impl Shared {
         id: EntryId,
         damaged: StorageError,
     ) -> Result<(Bytes, Bytes), StorageError> {
+        // `read_record` does not return the head, so a second read fetches the head for its checksums.
         let with_body = false;
         let (command, _) = segment.read_record(position, RecordKind::Entry, id, with_body)?;
         let head = segment.read_head(position, RecordKind::Entry, id.index)?;
@@ -158,6 +160,7 @@ impl Shared {
     /// if no body is stored.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
+        // An entry of the Raft log has a *slot* in the index. An empty body in that slot counts as no body.
         let in_log = memory.index.slot(index).map(|slot| slot.position.body_bytes).filter(|length| *length > 0);
         in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
@@ -194,7 +197,8 @@ impl Shared {
         (range.end <= bytes.len()).then(|| bytes.slice(range))
     }
 
-    /// Find the body of this entry. The entry in the Raft log comes first, then a purged or imported body.
+    /// Find the body of this entry: that of the entry in the Raft log, unless the entry is absent or its body is empty.
+    /// Otherwise look for a purged or imported body.
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
@@ -242,6 +246,8 @@ impl Shared {
             return Ok(import.slice(from as usize..to as usize));
         }
 
+        // A reclaim removes the body from the log's index. But a restart rebuilds the index from the records, and may
+        // list the body again. Then only the hole in the body's place shows the reclaim.
         let is_reclaimed = !self.has_body(index) || segment.is_hole(&body.position);
         Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
     }

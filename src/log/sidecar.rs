@@ -53,6 +53,7 @@ impl Log {
         let disk = &self.shared.disk;
         let (file, is_new) = match disk.open(name) {
             Ok(file) => (file, false),
+            // Usually the file is missing. If it exists, `create` empties it, which loses only the content to replace.
             Err(_) => (disk.create(name)?, true),
         };
         let length = (content.len() as u32).to_le_bytes();
@@ -62,6 +63,8 @@ impl Log {
         if durable {
             file.sync_data()?;
         }
+        // The name of a new file is synced even without `durable`. A later durable write finds the file, and syncs only
+        // the content.
         if is_new {
             disk.sync_dir()?;
         }

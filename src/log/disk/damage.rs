@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 #[doc(hidden)]
 pub use {damage_bytes as rot, occurrences as places};
 
-/// Wherever these bytes occur in the segments of a log, flip a bit in the fourth of them.
+/// Damage each occurrence of `bytes` in the segments of a log, by flipping a bit in the fourth byte of the occurrence.
 pub fn damage_bytes(log: &Path, bytes: &[u8]) {
     flip_at(log, bytes, |_content, found_at| found_at + 3);
 }
@@ -30,6 +30,7 @@ pub fn damage_snapshot(log: &Path) {
     // A running node may be writing the next one, under a temporary name.
     let is_complete = |path: &PathBuf| path.extension().is_none_or(|extension| extension != "tmp");
     let snapshots = paths.filter(|path| path.to_string_lossy().contains("snapshot-"));
+    // The names end with a log index of fixed width, so the newest snapshot has the greatest name.
     let newest = snapshots.filter(is_complete).max().unwrap();
     let content = fs::read(&newest).unwrap();
     flip(&newest, &content, content.len() / 2);

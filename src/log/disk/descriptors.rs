@@ -4,7 +4,8 @@
 //! that is full: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor
 //! into a [`Pool`] for further reads. When the pool is full, it drops its oldest descriptor.
 //!
-//! A released file must keep its name. Before the log renames or removes one, it calls [`Descriptor::keep_open`].
+//! A released file can be opened again only under its remembered path. So before the log renames or removes such a
+//! file, it calls [`Descriptor::keep_open`], which ends the release.
 
 use keelfs_base::limits::within_open_files;
 use parking_lot::Mutex;

@@ -11,7 +11,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::error::StorageError;
 
-/// The process id at the start of the file is padded to this length.
+/// The process id at the start of the file is padded to this length. After it, a node records its recent crashes.
 const PID_BYTES: usize = 20;
 
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
@@ -60,7 +60,8 @@ impl DirectoryLock {
     }
 }
 
-/// The error for a directory that another process has locked.
+/// The error for a directory that another process has locked. It names the process id in the file. Readers write no id,
+/// so if a reader holds the lock, the id is that of the last process that held the lock exclusively.
 fn in_use(directory: &Path, file: &mut File) -> StorageError {
     let mut holder = String::new();
     // The process id is only a help for the operator, so read errors are ignored.

@@ -213,6 +213,7 @@ mod tests {
         let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "seg");
         let segment = content(directory.path()).into_keys().find(is_segment).expect("a segment");
         let mut bytes = std::fs::read(&segment).unwrap();
+        // Damage the body of the last entry. Each byte of that body is the entry's index, 9.
         let last = bytes.windows(100).rposition(|window| window == [9; 100]).expect("the last body");
         bytes[last + 50] ^= 1;
         std::fs::write(&segment, bytes).unwrap();

@@ -42,8 +42,9 @@ const GAIN_DIVISOR: u64 = 256;
 const NEARLY_FULL_SEGMENTS: u64 = 2;
 /// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
 const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
-/// The rule of the eighth also requires this many dead bytes. The unused end of a segment, where the next record did
-/// not fit, counts as dead too. Compacting it would gain nothing, because new segments have such an end as well.
+/// On a nearly full disk, that dead eighth must also amount to this many bytes. The reason is the unused end of a
+/// segment, where the next record did not fit, and which counts as dead too. Compacting a segment for that end would
+/// gain nothing, because new segments have such an end as well.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
@@ -92,7 +93,8 @@ impl Log {
             // On a full disk, remove the emptied segment right away. Its file can be reused for the reserve only if
             // nothing else refers to the segment, so drop this reference first.
             drop(segment);
-            if self.shared.free_space().free == 0 {
+            let is_disk_full = self.shared.free_space().free == 0;
+            if is_disk_full {
                 self.shared.remove_segments(unused)?;
             }
         }
@@ -137,9 +139,9 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 impl Shared {
     /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
     ///
-    /// The log has a reserve of a few segments for a full disk, and keeps the last of them for votes. Compaction cannot
-    /// count on giving that segment back: the compacted segment has holes, so its removal may free less than a whole
-    /// segment. So compaction uses the last segment of the reserve only if most of it stays free.
+    /// The log has a reserve of a few segments for a full disk, and keeps the last of them for votes. If compaction
+    /// filled that last segment, it might be unable to replace it: the compacted segment has holes, so its removal may
+    /// free less than a whole segment. So compaction must leave a part of the reserve's last segment free.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;
@@ -150,11 +152,13 @@ impl Shared {
         let fits_before_last_segment = needed <= space.with_reserve;
         // The segment to which the writer appends may be that last segment, so a quarter of it must stay free.
         let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
+        // The last segment is still unused, and compaction takes at most a quarter of it.
         let takes_little_of_last_segment = needed <= segment_bytes / 4 && space.all >= segment_bytes;
         fits_before_last_segment || fits_well_in_active_segment || takes_little_of_last_segment
     }
 
-    /// Read and verify the body of this record. `None` if the record has no live body, to which the index would point.
+    /// Read and verify the body of this record. `None` unless the body is live, which it is as long as the log's index
+    /// points to this record.
     fn read_if_live(&self, segment: &Segment, row: &SealRow) -> Result<Option<BodyToMove>, StorageError> {
         let kind = match row.kind {
             // The index lists a repaired entry like any other entry.
@@ -208,7 +212,8 @@ impl Candidate {
         let allocated_bytes = self.segment.file.allocated().unwrap_or(segment_bytes);
         let dead_bytes = allocated_bytes.saturating_sub(self.live_bytes);
 
-        let gain_min = (self.live_bytes / compaction as u64).max(segment_bytes / GAIN_DIVISOR);
+        let written_per_freed_byte_max = compaction as u64;
+        let gain_min = (self.live_bytes / written_per_freed_byte_max).max(segment_bytes / GAIN_DIVISOR);
         let gain_min_when_nearly_full = GAIN_BYTES_WHEN_NEARLY_FULL.max(segment_bytes / GAIN_DIVISOR_WHEN_NEARLY_FULL);
         dead_bytes >= gain_min || (is_nearly_full && dead_bytes >= gain_min_when_nearly_full)
     }

@@ -18,10 +18,11 @@ use crate::space::{allocate, spare_name};
 /// The segments that hold no entry of the Raft log, and are not written any more. They may still hold live bodies.
 #[derive(Clone, Copy)]
 pub struct UnusedSegments {
-    /// The sequence number of the oldest segment with an entry of the Raft log. If no entry is written, that of the
-    /// segment to which the writer appends.
+    /// The sequence number of the oldest segment with an entry of the Raft log. If the Raft log has no entry on the
+    /// disk, this is the number of the segment to which the writer appends.
     first_with_entries: u32,
-    /// The segments with lower sequence numbers are complete, and the log's index in memory knows all their records.
+    /// The sequence number of the segment in which the writer's current batch began. The segments with lower numbers
+    /// are complete, and the log's index in memory knows all their records.
     written_below: u32,
 }
 
@@ -104,7 +105,9 @@ impl Shared {
         // open for readers that still use the segment.
         segment.file.keep_open()?;
 
+        // The segment has left `Memory::segments`, so any reference besides the caller's belongs to a reader.
         let has_readers = Arc::strong_count(segment) > 1;
+        // A spare must have the size of new segments, but an old segment may have been created with another size.
         let has_current_size = segment.header.bytes == self.options.segment_bytes;
         let is_spare_wanted = || self.memory.lock().spares.len() < self.spares_wanted();
         if !has_readers && has_current_size && is_spare_wanted() {

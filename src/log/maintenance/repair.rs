@@ -54,7 +54,7 @@ impl Log {
     /// readable. If this node has no record of that index, there is nothing to compare, and any body is accepted.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
         let records = self.shared.stored_records(index)?;
-        // If there are both an entry and an import, the last record is the import.
+        // If there are both an entry and an import, the body is compared only with the import: the last record.
         Ok(records.last().is_none_or(|record| record.accepts(index, None, body)))
     }
 
@@ -138,7 +138,7 @@ impl Shared {
         match id {
             // An entry of the Raft log counts as intact if an import replaces its damaged body.
             Some(id) => self.read_with_imported_body(segment, position, *id, damaged).map(drop),
-            // A hole is no damage: the space of the body was freed.
+            // A hole means that the space of the body was freed. So the body is reported as missing, not as damaged.
             None if segment.is_hole(position) => Err(StorageError::NoBody { index }),
             None => Err(damaged),
         }

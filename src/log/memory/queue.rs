@@ -83,7 +83,8 @@ impl Job {
 /// The jobs that the writer takes at once.
 pub struct Batch {
     pub jobs: Vec<Job>,
-    /// The committed point when the batch was taken. Never ahead of the entries in the batch.
+    /// The committed point when the batch was taken. It may be ahead of the entries that are durable so far, but not of
+    /// this batch, which contains all entries that were still queued at that moment.
     pub committed: Option<EntryId>,
 }
 
@@ -151,10 +152,10 @@ pub struct Memory {
     /// The error that has closed the log for writing.
     pub failed: Option<Arc<StorageError>>,
     pub on_failure: Vec<OnFailure>,
-    /// The writer waits for work without a time limit.
+    /// The writer waits for work without a time limit. So whoever changes `committed` must wake it for the next mark.
     pub is_writer_idle: bool,
     queue: Vec<Job>,
-    /// The serial that was given out last.
+    /// The serial that was given out last. Serials are only tested for equality, so the initial value does not matter.
     last_serial: u64,
     /// The last clone of the log was dropped.
     closing: bool,
@@ -400,8 +401,8 @@ impl Shared {
     fn fits_in_segment(&self, command_bytes: usize, body_bytes: usize) -> bool {
         let Ok(command_bytes) = u32::try_from(command_bytes) else { return false };
         let Ok(body_bytes) = u32::try_from(body_bytes) else { return false };
-        // Lay the record out behind the State record; the segment's number does not matter. The margin is for the table
-        // of contents and the trailer with which a full segment ends.
+        // Lay the record out behind the State record; the segment's number does not matter. The margin is a generous
+        // bound for the end of a full segment: the table of contents with its header and padding, and the trailer.
         let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes, body_bytes };
         let margin = 4 * (HEADER_BYTES + ROW_BYTES) as u64;
         position.end() + margin <= self.options.segment_bytes

@@ -20,8 +20,8 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
         match record.header.kind {
             RecordKind::Import | RecordKind::Seal => {}
             RecordKind::Entry => recorded.last = Some(record.header.id),
-            // A Repair record is a copy of a damaged entry, usually of an earlier one. It extends the log only if the
-            // damaged record was at the end, and was not found at all.
+            // A Repair record is a copy of a damaged entry, usually of an earlier one, so `recorded.last` stays unless
+            // the copy has a higher index. That happens if the damaged record ended the log, and was not found at all.
             RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
             // The other kinds store their data in the place where an entry has its command.
             kind => {

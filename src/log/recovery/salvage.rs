@@ -50,6 +50,7 @@ pub fn salvage(
     damage.dedup_by_key(|error| error.to_string());
 
     let SalvagedIndex { index, recorded, unusable } = replay.into_salvaged_index(newest_snapshot(disk)?);
+    // `unusable` ranges from the index of the first missing entry to that of the last entry that was found after it.
     if let Some(unusable) = unusable {
         let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
         damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });

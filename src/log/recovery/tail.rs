@@ -84,6 +84,7 @@ pub fn open_tail(
 
     // The writer continues the count of control records (votes, truncations and the like) and the proven offset. Both
     // are taken from the remaining records only, because the records that were cut off are gone from the disk.
+    // The default of 1 stands for the State record, which is the first control record of every segment.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
     let durable = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
     let still_proven = durable.max(state.position.end());
@@ -142,8 +143,8 @@ fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<boo
     let last_before = recorded_state(segment, before)?.last.map(|last| last.index);
     Ok(after.iter().any(|record| match record.header.kind {
         RecordKind::Entry => true,
-        // A Repair record is the copy of a damaged entry. If that entry is new, an earlier recovery has fetched it for
-        // this gap.
+        // A Repair record is the copy of a damaged entry. If its index is above that of the last entry before the gap,
+        // an earlier recovery has fetched it for this gap.
         RecordKind::Repair => Some(record.header.id.index) > last_before,
         _ => false,
     }))
@@ -190,7 +191,8 @@ fn fetch_gap(
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
     let next = last.map_or(0, |last| last.index + 1);
-    // Fetch the entry with its neighbours on both sides. The earlier neighbour is compared with `last`.
+    // `fetch` expects a range with one neighbour on each side of the missing entries. Here only the earlier neighbour
+    // is used: it is compared with `last`.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
     if let Some(last) = last {
@@ -257,7 +259,8 @@ fn check_end_is_readable(segment: &Segment, scan: &Scan, torn_at: Option<u64>) -
         // The cut would be in the middle of an unreadable piece. Such a piece can only be overwritten as a whole, which
         // would also remove the records before the cut.
         Some(at) if !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(at) => at,
-        // The unreadable piece behind the last valid record may have held further, acknowledged records.
+        // With or without a torn write: an unreadable piece behind the last valid record may have held further,
+        // acknowledged records.
         _ if scan.is_unreadable(scan.end) => scan.end,
         _ => return Ok(()),
     };

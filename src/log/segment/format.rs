@@ -14,7 +14,7 @@
 //!          12  4  sequence of the segment             8  1  kind
 //!          16  8  salt                                9  7  zero
 //!          24  8  bytes of the file                  16  8  term  ┐
-//!          32  8  index that is expected next        24  8  node  ├ of an entry or repair; only the index of an import
+//!          32  8  index that is expected next        24  8  node  ├ id (see below)
 //!          40 20  zero                               32  8  index ┘
 //!          60  4  CRC32C of 0..60                    40  4  durable: bytes of this segment synced before this write
 //!                                                    44  4  bytes of the command
@@ -28,6 +28,10 @@
 //!
 //! Every record has a *command* and a *body*, which may be empty. In a record that is no entry, the command holds the
 //! record's data, such as a vote. The header of a record and its table of checksums are together the *head*.
+//!
+//! The *id* of an Entry or Repair record is that of its entry. An Import record has only the index of the entry to
+//! which its body belongs. A Truncate record has the id of the last entry that it keeps. In all other records, the id
+//! is zero.
 //!
 //! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of
 //! 4 KiB, so that a hole can be punched in its place.
@@ -61,7 +65,7 @@ pub const LARGE_BODY_BYTES: u32 = 64 << 10;
 const LARGE_BODY_ALIGN: u64 = 4 << 10;
 /// Bytes of one row of a Seal record.
 pub const ROW_BYTES: usize = 40;
-/// Largest segment, because offsets have 32 bits.
+/// Largest segment, in bytes. Every offset in a segment, including its end, must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
 /// Largest index that is accepted. No log reaches it, and arithmetic on smaller indexes does not overflow.
@@ -452,6 +456,7 @@ pub struct Undecodable;
 
 impl RecordedState {
     pub fn encode(&self) -> Vec<u8> {
+        // The capacity is an estimate: the three ids, and the size of a fourth for the vote.
         let mut out = Vec::with_capacity(4 * ID_BYTES);
         for id in [self.purged, self.committed, self.last] {
             out.extend_from_slice(&encode_id(id));

@@ -154,8 +154,10 @@ impl Segment {
     /// a message, such as "was deleted". `None`: the file is in its place.
     pub fn loss(&self) -> io::Result<Option<&'static str>> {
         match self.file.has_name(&segment_name(self.header.sequence)) {
+            // The name still refers to this file, but the file may have been truncated.
             Ok(true) => self.loss_by_length(self.file.length()),
             Ok(false) => Ok(Some("was replaced by another file")),
+            // If the name is not found, the file was deleted. `loss_by_length` interprets that error too.
             Err(error) => self.loss_by_length(Err(error)),
         }
     }
@@ -251,6 +253,8 @@ impl Segment {
 
         let head = &buffer[..position.head_bytes()];
         let header = self.check_head(position, head, kind, id.index)?;
+        // Of the id, `check_head` has compared only the index, because an import has no more than that. An entry must
+        // also have the expected term and node.
         if kind == RecordKind::Entry && header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
@@ -421,8 +425,8 @@ impl Segment {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Whether the log has freed this body by punching a hole. It does so only for large bodies, which then read as
-    /// zeros.
+    /// Whether this body looks as if the log had freed it by punching a hole: the body is large, because only large
+    /// bodies get holes, and it reads as zeros. So does a large body whose real content is all zeros.
     pub fn is_hole(&self, position: &Position) -> bool {
         if position.body_bytes < LARGE_BODY_BYTES {
             return false;

@@ -52,7 +52,8 @@ pub struct Scan {
     pub sealed: bool,
     /// The bytes at `end` begin like a record of this segment, but are not a valid record.
     pub torn: bool,
-    /// The end of all bytes that were found written: like `end`, but behind a torn record or the Seal record.
+    /// The end of all bytes that were found written. It equals `end`, unless the Seal record or a torn record begins at
+    /// `end`: then it is the end of that record, if the record's header shows a length that fits in the segment.
     pub used_end: u64,
     /// The largest [`RecordHeader::durable`] of all records: the segment was certainly synced up to this offset.
     pub durable: u64,
@@ -97,6 +98,7 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
         && let Some(header_bytes) = window.get(scan.end, HEADER_BYTES as u64)?
     {
         scan.torn = has_record_magic(&segment.header, header_bytes);
+        // The lengths in a torn header may be garbage. They count only if the record would fit in the segment.
         if let Some(torn) = unverified_position(&segment.header, scan.end as u32, header_bytes) {
             scan.used_end = scan.used_end.max(torn.end());
         }

@@ -48,6 +48,7 @@ pub fn read_trailer(segment: &Segment) -> Result<Option<u64>, StorageError> {
     // Unreadable bytes read as zeros, which are no valid trailer. So their offsets are not needed.
     let mut unreadable = BTreeSet::new();
     let bytes = segment.read_or_zeros(end - HEADER_BYTES as u64, end, &mut unreadable)?;
+    // The read returns exactly `HEADER_BYTES` bytes, so the conversion to an array always succeeds.
     let Ok(trailer) = bytes.as_slice().try_into() else { return Ok(None) };
     Ok(segment.header.read_trailer(trailer).map(u64::from))
 }

@@ -45,6 +45,7 @@ impl Zeros {
             return Ok(());
         }
 
+        // The batch has written its last block already, at least in part. So the zeros begin with the next block.
         let from = batch.end.next_multiple_of(BLOCK_BYTES as u64);
         let rest_of_segment = segment.header.bytes.saturating_sub(from);
         let blocks = ahead_bytes.min(rest_of_segment) / BLOCK_BYTES as u64;

@@ -162,7 +162,8 @@ impl Disk for SimulatedDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
         state.check_name(name)?;
-        // An existing file is replaced instead of truncated, which is equivalent unless a process has it open.
+        // The name always gets a new inode, with the next unused number. So an existing file is replaced instead of
+        // truncated, which is equivalent unless a process has the file open.
         let inode = state.inodes.last_key_value().map_or(1, |(last, _)| last + 1);
         state.inodes.insert(inode, Inode::default());
         state.change(Change::Link { name: name.into(), inode })?;
@@ -208,6 +209,7 @@ impl Disk for SimulatedDisk {
 impl DiskFile for SimulatedFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.state.lock();
+        // As on XFS, the whole range must fit into the free space, even if the file has some of its blocks already.
         if state.free_bytes() < bytes {
             return Err(state.no_space());
         }
@@ -254,6 +256,7 @@ impl DiskFile for SimulatedFile {
 
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let mut state = self.state.lock();
+        // As on XFS, punching a hole needs a free block.
         if state.free_bytes() < BLOCK_BYTES {
             return Err(state.no_space());
         }

@@ -251,7 +251,8 @@ pub fn switched_off() -> io::Error {
 }
 
 impl DiskState {
-    /// A copy of this disk for the next process: with the same contents, but without counts and planned faults.
+    /// A copy of this disk for the next process. The copy is switched on, its `counters` are zero, and it has no
+    /// planned faults. All else stays, including `fired` and the capacity.
     pub fn next_process(&self) -> DiskState {
         DiskState {
             counters: Counters::default(),
@@ -314,6 +315,7 @@ impl DiskState {
         if interrupted { Err(power_failure()) } else { Ok(()) }
     }
 
+    /// The allocated bytes of all files that have a name. A removed file takes no space, even if it is still open.
     fn used_bytes(&self) -> u64 {
         let inodes = self.names.values().filter_map(|inode| self.inodes.get(inode));
         inodes.map(|inode| inode.blocks.len() as u64 * BLOCK_BYTES).sum()
@@ -382,7 +384,7 @@ impl DiskState {
         Ok(())
     }
 
-    /// Make all changes of names durable.
+    /// Make all changes of names durable. Unlike a failed [`sync`](Self::sync), a failure here forgets no change.
     pub fn sync_names(&mut self) -> io::Result<()> {
         self.begin_sync()?;
         self.check_sync()?;
