@@ -252,7 +252,7 @@ impl Log {
             }
             match &entry.body {
                 Body::Bytes(body) => self.shared.check_size("an entry", entry.command.len(), body.len())?,
-                // A body of length 0 needs no bytes.
+                // `Absent` gives only the length of a body. The writer needs the bytes, unless the body is empty.
                 Body::Absent(0) => self.shared.check_size("an entry", entry.command.len(), 0)?,
                 Body::Absent(_) => return Err(self.shared.invalid_call(format!("entry {index} has no body"))),
             }
@@ -318,10 +318,12 @@ impl Log {
                 return Ok(());
             }
 
+            // An index before the first entry has no id to compare, and does not count as lacking.
             let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
             if lacks_upto {
-                let first_uncommitted = memory.durable_committed().map_or(0, |committed| committed.index + 1);
-                let first_removed = first_uncommitted.max(memory.index.first());
+                // Keep the entries that are both committed and durable.
+                let first_uncertain = memory.durable_committed().map_or(0, |committed| committed.index + 1);
+                let first_removed = first_uncertain.max(memory.index.first());
                 if first_removed < memory.index.next() {
                     memory.truncate(first_removed);
                 }
@@ -391,6 +393,7 @@ impl Log {
     pub fn import_body(&self, index: u64, body: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             self.shared.check_size("a body", 0, body.len())?;
+            // An empty body counts as no body, so there is nothing to store.
             if !body.is_empty() {
                 memory.import(index, body);
             }

@@ -138,8 +138,8 @@ pub fn delete_spare_of(disk: &dyn Disk) -> bool {
 }
 
 impl Shared {
-    /// The intended number of spares: the minimum, and enough for the next Raft snapshot if that is large. The next
-    /// snapshot is expected to have one and a half times the size of the last one.
+    /// The intended number of spares: the minimum, plus one for each whole segment that the next Raft snapshot would
+    /// fill. That snapshot is expected to have one and a half times the size of the last one.
     pub fn spares_wanted(&self) -> usize {
         let last_snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
         let next_snapshot_bytes = last_snapshot_bytes + last_snapshot_bytes / 2;
@@ -162,7 +162,7 @@ impl Shared {
         let all = segments * segment_bytes + unused.active_bytes;
 
         let reserve_bytes = self.spares_wanted() as u64 * segment_bytes;
-        // If no further segment is left, the rest of the active segment is kept for votes.
+        // The last unused segment is kept for votes. If none is left, the rest of the active segment is kept instead.
         let with_reserve = if segments == 0 { 0 } else { all - segment_bytes };
         FreeSpace { free: all.saturating_sub(reserve_bytes), with_reserve, all }
     }
@@ -244,12 +244,16 @@ impl Shared {
         let spares = self.memory.lock().spares.len();
         let wanted = self.spares_wanted();
 
-        if !has_slack && free_bytes() >= 2 * slack_bytes {
+        // The slack may take at most half of the free bytes, and a spare must leave the headroom free.
+        let has_room_for_slack = || free_bytes() >= 2 * slack_bytes;
+        let has_room_for_spare = || free_bytes() >= segment_bytes + segment_bytes / HEADROOM_DIVISOR;
+
+        if !has_slack && has_room_for_slack() {
             Some(ReserveStep::CreateSlack)
         } else if spares > wanted + 1 {
-            // One surplus spare is tolerated.
+            // One surplus spare is tolerated: the next segment will use it up.
             Some(ReserveStep::DeleteSpare)
-        } else if spares < wanted && free_bytes() >= segment_bytes + segment_bytes / HEADROOM_DIVISOR {
+        } else if spares < wanted && has_room_for_spare() {
             Some(ReserveStep::CreateSpare)
         } else {
             None

@@ -290,6 +290,7 @@ impl DiskFile for RealFile {
         let metadata = self.descriptor.metadata()?;
         // `st_blocks` counts units of 512 bytes.
         let bytes = metadata.blocks() * 512;
+        // Soon after a change, the file system may still update the count of blocks, so the count is not cached yet.
         let is_settled = metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER);
         if is_settled {
             *known = Some(bytes);
@@ -318,7 +319,7 @@ impl DiskFile for RealFile {
 }
 
 /// This range, widened to the alignment of direct reads.
-fn whole_pages(offset: u64, length: usize) -> Range<u64> {
+fn aligned_range(offset: u64, length: usize) -> Range<u64> {
     let align = DIRECT_ALIGN as u64;
     offset - offset % align..(offset + length as u64).next_multiple_of(align)
 }
@@ -339,18 +340,18 @@ impl RealFile {
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
 
         // The range in the file and the address in memory must both be aligned.
-        let pages = whole_pages(offset, buffer.len());
-        let pages_bytes = (pages.end - pages.start) as usize;
-        let mut memory = vec![0; pages_bytes + DIRECT_ALIGN];
+        let range = aligned_range(offset, buffer.len());
+        let range_bytes = (range.end - range.start) as usize;
+        let mut memory = vec![0; range_bytes + DIRECT_ALIGN];
         let padding = memory.as_ptr().align_offset(DIRECT_ALIGN);
-        let aligned = &mut memory[padding..padding + pages_bytes];
+        let aligned = &mut memory[padding..padding + range_bytes];
 
-        // The file may end within the last page, so the loop ends as soon as it has the wanted bytes.
-        let wanted_start = (offset - pages.start) as usize;
+        // The file may end before the widened range does, so the loop ends as soon as it has the wanted bytes.
+        let wanted_start = (offset - range.start) as usize;
         let wanted_end = wanted_start + buffer.len();
         let mut done = 0;
         while done < wanted_end {
-            match file.read_at(&mut aligned[done..], pages.start + done as u64) {
+            match file.read_at(&mut aligned[done..], range.start + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(bytes) => done += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

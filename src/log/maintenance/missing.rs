@@ -45,10 +45,12 @@ impl Log {
         let sequence = segment.header.sequence;
         let is_active = {
             let memory = self.shared.memory.lock();
-            // Sealing writes at the end of the file, which hides a truncation. So the writer has checked before that.
+            // Sealing writes at the end of the file, which restores the length of a truncated file. So the writer
+            // checks each file before that write, and records any loss in `lost_before_seal`.
             if let Some(loss) = memory.lost_before_seal.get(&sequence) {
                 return Ok(Some(loss));
             }
+            // All older segments are sealed.
             sequence >= memory.active
         };
         // The writer appends to the open file, so the active segment must still be that very file. A sealed segment may

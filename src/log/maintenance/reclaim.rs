@@ -59,6 +59,7 @@ impl Log {
         // After a success, the closure has always run.
         let Some(cutoff) = cutoff else { return Ok(false) };
 
+        // `reclaim` consumes the cutoff, but compaction needs the same unused segments afterwards.
         let unused = cutoff.unused;
         match self.shared.reclaim(cutoff, is_live) {
             // Punching a hole can fail on a full disk. Continue, because compaction may still free space.
@@ -162,6 +163,7 @@ impl Shared {
             for (index, body) in dead {
                 // An import may have replaced the body while the lock was free.
                 let is_unchanged = memory.index.body(index) == Some(body);
+                // A body that is still queued has no position on the disk yet, and is left for a later reclaim.
                 if is_unchanged && body.position.is_written() {
                     memory.index.take_body(index);
                     positions.push(body.position);

@@ -23,7 +23,8 @@ use crate::segment::format::{Position, RecordKind};
 pub struct Slot {
     pub term: u64,
     pub node: u64,
-    /// Total bytes of the entries up to and including this one, counted since the log was opened.
+    /// The value of [`Index::total_bytes`] right after this entry was pushed. The difference between the values of two
+    /// slots is the number of bytes that were appended between them.
     total_bytes: u64,
     pub position: Position,
 }
@@ -61,7 +62,7 @@ pub struct Index {
     slots: VecDeque<Slot>,
     /// The purged and the imported bodies, by log index.
     bodies: BTreeMap<u64, BodyPosition>,
-    /// By the sequence number of the segment.
+    /// How much of `bodies` is in each segment, by the sequence number of the segment.
     live_by_segment: BTreeMap<u32, LiveBodies>,
     /// Written bodies that are dead, and whose space is not released yet.
     pub dead: Vec<Position>,
@@ -164,6 +165,7 @@ impl Index {
 
     /// At most `count` bodies with indexes in `from..to`, in order.
     pub fn bodies(&self, from: u64, to: u64, count: usize) -> Vec<(u64, BodyPosition)> {
+        // `BTreeMap::range` would panic on a reversed range.
         if from < to {
             self.bodies.range(from..to).take(count).map(|(index, body)| (*index, *body)).collect()
         } else {
@@ -245,7 +247,8 @@ impl Index {
         next_entry.into_iter().chain(next_body).min()
     }
 
-    /// Total bytes of the entries of the Raft log after `index`.
+    /// Total bytes of the entries of the Raft log after `index`. Entries that were appended and truncated between two
+    /// remaining entries count too.
     pub fn bytes_since(&self, index: u64) -> u64 {
         let total_before = match (self.slot(index), self.slots.front()) {
             (Some(slot), _) => slot.total_bytes,

@@ -26,10 +26,13 @@ const TORN_COPIES_MAX: usize = 4;
 /// Cut off the log at the offset `at`: keep a copy of the written bytes from there on, and overwrite them with zeros. A
 /// hole would read as zeros too, but would release the blocks, which another program could then take on a full disk.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
-    // If a torn header does not show the length of its record, at least that header is cut off.
+    // `used_end` is the end of the written bytes that the scan has recognized. If a torn header does not show the
+    // length of its record, `used_end` does not include that record. Then at least the header is cut off.
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
-    let bytes = segment.read_or_zeros(at, end, &mut BTreeSet::new())?;
+    // The copy has zeros where the disk cannot read. The offsets of those places are not needed here.
+    let mut unreadable = BTreeSet::new();
+    let bytes = segment.read_or_zeros(at, end, &mut unreadable)?;
     keep_copy(disk, &name, &bytes)?;
 
     write_zeros(segment, at, end)?;
@@ -51,10 +54,11 @@ pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Write zeros to the *pieces* (aligned ranges of 4 KiB) from `end` on that the disk cannot read, so that the log can
-/// append there. Whole pieces are written, because for a partial write the kernel would have to read the rest.
-pub fn zero_unreadable(segment: &Segment, scan: &Scan, end: u64) -> Result<(), StorageError> {
-    for at in scan.unreadable.range(end..) {
+/// Write zeros to the *pieces* (aligned ranges of 4 KiB) that the disk cannot read, so that the log can append there.
+/// Only pieces from `log_end` on are written: that is the offset of the next record. Whole pieces are written, because
+/// for a partial write the kernel would have to read the rest.
+pub fn zero_unreadable(segment: &Segment, scan: &Scan, log_end: u64) -> Result<(), StorageError> {
+    for at in scan.unreadable.range(log_end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
         write_zeros(segment, *at, (at + PIECE_BYTES).min(segment.header.bytes))?;
     }
@@ -78,7 +82,8 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     let zeros = vec![0; (to - from).min(WRITE_BYTES) as usize];
     let mut at = from;
     while at < to {
-        // Ends at a multiple of the piece size, so that no write covers only a part of an unreadable piece.
+        // Split the range only at multiples of `WRITE_BYTES`. These are multiples of `PIECE_BYTES` too, so an
+        // unreadable piece is never divided between two writes.
         let next = (at - at % WRITE_BYTES + WRITE_BYTES).min(to);
         let written = segment.file.write_at(at, &mut [IoSlice::new(&zeros[..(next - at) as usize])]);
         written.map_err(|e| segment.io("write", e))?;

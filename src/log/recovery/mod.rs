@@ -166,7 +166,8 @@ fn reopen(
     }
     memory.vote = tail.recorded.vote.clone();
     memory.committed = tail.recorded.committed;
-    // The recorded commit may be ahead of the entries that have survived.
+    // The recorded commit may be ahead of the entries that have survived. So lower the value that was just set to the
+    // last durable entry, if that entry is earlier.
     memory.committed = memory.durable_committed();
     if let Some(upto) = new_purge_point {
         memory.push(Job::Purge { upto });
@@ -196,12 +197,15 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
         "the Seal record of this segment is damaged; reading the record headers instead"
     );
     let scan = scan(segment)?;
-    // The scan has missed no last record if it has reached the Seal record. Either that record's header is intact, or
-    // the trailer at the end of the file points to the offset where the scan has stopped.
+    // If the last record before the Seal record is damaged too, the scan may have stopped early. So the scan must have
+    // reached the Seal record: either that record's header is intact, or the *trailer* at the end of the file, which
+    // stores the offset of the Seal record, names the offset where the scan has stopped.
     let has_reached_seal = scan.sealed || read_trailer(segment)? == Some(scan.end);
     if !has_reached_seal {
         return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));
     }
+    // A *gap* is a range whose record headers are damaged. All of a sealed segment was durable, so no gap is a torn
+    // write, and all gaps are checked as corruption.
     replay.check_gaps(segment, &scan, scan.gaps.len())?;
     Ok(rows_of(&scan))
 }

@@ -62,8 +62,9 @@ impl Replay {
         for gap in &scan.gaps[..count] {
             let record_before = scan.records[..gap.records_before].last();
             let controls_before_gap = record_before.map_or(0, |record| record.header.controls);
+            let controls_after_gap = gap.controls_before_next;
             let error = gap_damage(segment, scan, gap);
-            if controls_before_gap != gap.controls_before_next {
+            if controls_before_gap != controls_after_gap {
                 return Err(error);
             }
             self.damage.get_or_insert(error);
@@ -88,6 +89,7 @@ impl Replay {
                 }
                 // A truncation names the last entry that it keeps. If it keeps none, `u64::MAX` wraps to 0.
                 RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
+                // Records of the other kinds have no rows.
                 _ => {}
             }
         }
@@ -96,6 +98,7 @@ impl Replay {
     /// Apply a repair: its copy replaces the damaged record of the entry. If that record was not found at all, the copy
     /// is simply added.
     fn repair(&mut self, row: &SealRow) {
+        // If this line adds the copy, the id and the position equal those of `row`, and neither branch below applies.
         let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
         if entry.id != row.id {
             // The log holds another entry at this index, so the copy is of no use.
@@ -159,6 +162,7 @@ impl Replay {
             );
             return Vec::new();
         }
+        // An entry whose body was not sent cannot be written here, and stays missing.
         let has_body = |entry: &Entry| matches!(entry.body, Body::Bytes(_));
         fetched.into_iter().filter(|entry| range.contains(&entry.id.index) && has_body(entry)).collect()
     }
@@ -166,6 +170,7 @@ impl Replay {
     /// The ranges of missing entries between the purge point and the last entry, in order.
     fn missing(&self, recorded: &RecordedState) -> Vec<Range<u64>> {
         let mut expected = recorded.purged.map_or(0, |purged| purged.index + 1);
+        // `max` keeps the range `expected..next` from being reversed, on which `BTreeMap::range` would panic.
         let next = recorded.last.map_or(0, |last| last.index + 1).max(expected);
         let mut missing = Vec::new();
         // `next` is treated as present, so that entries which are missing just before it form a range too.
@@ -198,8 +203,8 @@ impl Replay {
         Ok((self.build(recorded), new_purge_point))
     }
 
-    /// Build the index of the entries that follow a snapshot without a gap. `snapshot` is the last entry that it
-    /// covers.
+    /// Build the index of the entries after a snapshot, up to the first missing entry. `snapshot` is the last entry
+    /// that the snapshot covers.
     pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
 
@@ -240,6 +245,7 @@ impl Replay {
     }
 
     /// Build the index for the purge point and the last entry in `recorded`. Purged entries keep only their bodies.
+    /// Entries after that last entry, such as the unusable ones of a salvaged log, are left out.
     fn build(self, recorded: &RecordedState) -> Index {
         let mut index = Index::default();
         let first = recorded.purged.map_or(0, |purged| purged.index + 1);

@@ -2,13 +2,23 @@
 //!
 //! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item,
 //! the *meta*, is the caller's description of the snapshot. The header names the last entry that the snapshot covers.
-//! The layout gives the offset and the length of each field:
+//! A file consists of the header, the items and the *end*. Offsets and lengths are in bytes:
 //!
 //! ```text
-//! header 64:  0 8 "keelsnap" │ 8 4 format version │ 12 4 zero │ 16 8 term │ 24 8 node │ 32 8 index │ 40 20 zero │
-//!             60 4 CRC32C
-//! item:       0 4 length │ 4 4 CRC32C of the bytes │ bytes            (the first item is the meta)
-//! end:        0 4 0xffffffff │ 4 4 CRC32C of 8..20 │ 8 8 items without the meta │ 16 4 CRC32C of all before the end
+//! part     offset  length  content
+//! header        0       8  "keelsnap"
+//!               8       4  the format version
+//!              12       4  zeros
+//!              16      24  the term, the node and the index of the last entry, 8 bytes each
+//!              40      20  zeros
+//!              60       4  CRC32C of the bytes 0..60 of the header
+//! item          0       4  the length n of the content
+//!               4       4  CRC32C of the content
+//!               8       n  the content
+//! end           0       4  0xffffffff
+//!               4       4  CRC32C of the bytes 8..20 of the end
+//!               8       8  the number of items, without the meta
+//!              16       4  CRC32C of the whole file before the end
 //! ```
 //!
 //! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under
@@ -148,7 +158,7 @@ impl StagedSnapshot {
         &self.id
     }
 
-    /// Make this the newest snapshot, and remove older ones. Returns its size in bytes.
+    /// Give this snapshot its final name, and remove the snapshots with lower indexes. Returns its size in bytes.
     pub fn publish(mut self) -> Result<u64, StorageError> {
         let disk = self.disk.clone();
         let index = self.id.last.index;
@@ -269,7 +279,8 @@ pub fn open_newest(disk: &dyn Disk) -> Result<NewestSnapshot, StorageError> {
     Ok(NewestSnapshot { reader: None, skipped_damage })
 }
 
-/// Open the newest snapshot file, so that the caller can verify what is on the disk: all reads bypass the page cache.
+/// Open the newest snapshot file, and read only its header and its meta. The caller can then verify what is really on
+/// the disk, because all reads bypass the page cache.
 pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let Some(name) = names.iter().rfind(|name| is_snapshot(name)) else { return Ok(None) };

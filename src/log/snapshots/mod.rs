@@ -49,7 +49,7 @@ impl Log {
         self.stage(file::received_name(last), last, &meta, items)
     }
 
-    /// Publish a staged snapshot, which makes it the newest one.
+    /// Publish a staged snapshot. It becomes the newest one, unless a snapshot with a higher index exists already.
     pub fn place_snapshot(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let _one_at_a_time = self.runner.snapshot_lock.lock();
         self.publish(staged)
@@ -97,6 +97,7 @@ impl Log {
 
     fn newest_file(&self) -> Option<Arc<dyn DiskFile>> {
         let names = self.shared.disk.list().ok()?;
+        // The names are sorted, and their indexes have a fixed width. So the last name is the newest snapshot.
         let name = names.iter().rfind(|name| file::is_snapshot(name))?;
         self.shared.disk.open(name).ok()
     }
@@ -118,7 +119,8 @@ impl Log {
         let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
 
-        // Cache the id only if no newer snapshot was skipped as damaged.
+        // Cache the id only if no newer snapshot was skipped as damaged. Otherwise `newest_snapshot` must keep calling
+        // this function, which reports the damage if the older snapshot does not cover the purge point.
         *self.runner.newest_snapshot.lock() = match &opened {
             Ok(NewestSnapshot { reader: Some(reader), skipped_damage: None }) => Some(reader.id()),
             _ => None,

@@ -1,8 +1,9 @@
 //! Creates the files of new segments.
 //!
-//! A segment begins with a header and a *State record*, which repeats the vote and the ends of the log. Recovery cannot
-//! do without these in the newest segment. So a new segment is written and synced under another name, and only then
-//! renamed. A crash leaves either no new segment, or one that begins correctly.
+//! A segment begins with a header and a *State record*, which repeats the vote, and the last purged, committed and
+//! appended entry. Recovery cannot do without the header and the State record of the newest segment. So a new segment
+//! is written and synced under another name, and only then renamed. A crash leaves either no new segment, or one that
+//! begins correctly.
 //!
 //! Usually the file exists already, as a *spare*: the log keeps a few preallocated files as a reserve for a full disk.
 
@@ -38,6 +39,7 @@ pub fn create_segment(
     };
 
     let (file, temporary) = open_file(disk, spare, sequence).map_err(|e| io("create", e))?;
+    // A new file gets its blocks here. A spare has them already, and keeps them.
     allocate(&*file, header.bytes).map_err(|e| io("allocate", e))?;
 
     let (staged, end) = stage_beginning(&header, recorded);

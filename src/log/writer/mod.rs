@@ -16,7 +16,7 @@
 //!
 //! When a segment is full, the writer *seals* it: it appends a Seal record, which is a table of contents, and writes a
 //! *trailer* at the end of the file, which points to that record. The next segment begins with a State record, which
-//! repeats the vote and the ends of the log.
+//! repeats the vote, and the last purged, committed and appended entry.
 //!
 //! Invariants:
 //!
@@ -63,7 +63,8 @@ pub struct Writer {
     controls: u32,
     /// The table of contents so far, for the Seal record of the segment.
     rows: Vec<SealRow>,
-    /// The vote and the ends of the log after all staged and written records, for the next State record.
+    /// The vote, and the last purged, committed and appended entry, as of all staged and written records. The next
+    /// State record repeats them.
     recorded: RecordedState,
     staged: StagedRecords,
     /// Writes zeros ahead of small batches, which makes their syncs faster.
@@ -191,8 +192,9 @@ impl Writer {
             self.put_mark(committed)?;
         }
         self.flush()?;
-        if self.synced < self.end {
-            self.zeros.write_ahead(&self.segment, self.synced..self.end)?;
+        let unsynced = self.synced..self.end;
+        if !unsynced.is_empty() {
+            self.zeros.write_ahead(&self.segment, unsynced)?;
         }
         self.sync()
     }
@@ -219,7 +221,8 @@ impl Writer {
                 Ok(None)
             }
             Job::Truncate { last } => {
-                // The table of contents lists only the id of a record. So the id names the last remaining entry too.
+                // The record's data names the last remaining entry. But for a sealed segment, recovery reads only the
+                // table of contents, which has the id of each record and not its data. So the id names that entry too.
                 let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
                 self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
                 self.recorded.last = last;
@@ -270,6 +273,7 @@ impl Writer {
 
     /// Whether there is space for this record, and for the Seal record and the trailer after it.
     fn fits(&self, position: &Position) -> bool {
+        // The Seal record needs the rows so far, and possibly one more for this record.
         let seal_bytes = HEADER_BYTES + (self.rows.len() + 1) * ROW_BYTES;
         let seal_end = (position.end() + seal_bytes as u64).next_multiple_of(HEADER_BYTES as u64);
         let trailer_end = seal_end + HEADER_BYTES as u64;
@@ -418,6 +422,7 @@ impl Writer {
         // Entries stay in the cache at least until they are durable, so it may be over its limit.
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
+        // The index now knows all written records. The next batch begins in this segment.
         memory.batch_segment = self.segment.header.sequence;
         drop(memory);
 

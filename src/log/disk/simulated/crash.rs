@@ -26,7 +26,8 @@ pub enum Survival {
 impl DiskState {
     /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
     pub fn after_crash(&self, survival: Survival) -> DiskState {
-        // Begin with what is durable: the names in `next`, and the durable content of each file in `inodes`.
+        // Begin with what is durable: the names in `next`, and the durable content of each file in `inodes`. `fired`
+        // counts the injected faults of all processes on this disk, so it is carried over.
         let names = self.durable_names.clone();
         let mut next = DiskState { names, capacity: self.capacity, fired: self.fired, ..DiskState::default() };
         let mut inodes = self.inodes.clone();
@@ -45,7 +46,7 @@ impl DiskState {
                 next.keep_pieces(&mut inodes, &self.unsynced, |piece| (bits >> (piece % 64)) & 1 == 1);
             }
         }
-        next.show_durable(inodes);
+        next.add_surviving_files(inodes);
         next
     }
 
@@ -85,7 +86,7 @@ impl DiskState {
 
     /// Complete the disk after a crash: add those of `inodes` that still have a name. The next process sees exactly
     /// their durable content.
-    fn show_durable(&mut self, inodes: BTreeMap<u64, Inode>) {
+    fn add_surviving_files(&mut self, inodes: BTreeMap<u64, Inode>) {
         self.durable_names = self.names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         for (number, mut inode) in inodes.into_iter().filter(|(number, _)| named.contains(number)) {
@@ -138,6 +139,7 @@ struct Random {
 
 impl Random {
     fn new(seed: u64) -> Random {
+        // The product spreads small seeds over all bits. `| 1` avoids the state 0, which xorshift never leaves.
         Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1 }
     }
 
