@@ -61,7 +61,8 @@ pub enum Bug {
     LeaseOutlastsSleep,
     /// A node that is the only voter elects itself at once, although a leader may still be trusted.
     SoleVoterAtOnce,
-    /// The holder of a lock counts on the usual lifetime of a session, although it has chosen a shorter one.
+    /// The holder of a lock has chosen a short lifetime for its session, but assumes the default lifetime. So the
+    /// holder keeps working after the cluster has ended the session.
     LockOutlastsSession,
     /// A node that has installed a Raft snapshot does not tell watchers that it lacks the events before that snapshot.
     HistoryWithGap,

@@ -40,6 +40,7 @@ pub fn container_id(name: &str) -> Option<&str> {
 /// Logins are below `user.slice`. But rootless containers are there too, so containers are recognized by their id.
 pub fn is_service(path: &str) -> bool {
     let is_container = path.split('/').any(|name| container_id(name).is_some());
+    // The root cgroup `/` stands for the whole machine. Any other cgroup outside `user.slice` counts as a service.
     let is_system_service = path != "/" && !path.contains("/user.slice/");
     is_container || is_system_service
 }

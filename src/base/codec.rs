@@ -15,6 +15,7 @@ use serde::{Serialize, de::DeserializeOwned};
 /// A value could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
+    /// bincode has failed. Despite the name, [`encode`] reports such a failure with this variant too.
     #[error("cannot decode {what}: {why}")]
     Undecodable { what: &'static str, why: String },
     #[error("{what}: {trailing} trailing bytes")]

@@ -21,14 +21,16 @@ const fn ns(duration: Duration) -> u64 {
 
 /// The part of each lease that its holder does not use, because two clocks may run at different rates.
 pub const CLOCK_RATE_MARGIN: f64 = 0.1;
-/// The largest difference between wall clocks that is treated as skew. If the leader's clock is behind the time of the
-/// last change by at most so much, as after a failover, the times of files stand still until that clock has caught up.
-/// So later changes never get earlier times, but programs that compare whole seconds miss changes meanwhile.
+/// The largest difference between wall clocks that is treated as skew. After a failover, for example, the leader's
+/// clock may be behind the time of the last change. If it is behind by at most this much, the times of files stand
+/// still until that clock has caught up. So later changes never get earlier times. The cost is that a program which
+/// detects changes by comparing whole seconds misses the changes during that period.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
 /// A mount with write-behind gives its queued changes their times itself. Such a time may be at most so far ahead of
 /// the leader's clock.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
+// When a queued change has a time ahead of the leader's clock, the difference still counts as skew.
 const _: () = assert!(CLOCK_AHEAD_NS_MAX < CLOCK_SKEW_NS_MAX);
 
 /// The part of a lease on which its holder relies.
@@ -56,10 +58,13 @@ pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
 /// failover, and does not ask.
 pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
+// Even the shortest random time spans more than two heartbeats.
 const _: () = assert!(2 * ns(HEARTBEAT_INTERVAL) < ns(ELECTION_TIMEOUT_MIN));
 const _: () = assert!(ns(ELECTION_TIMEOUT_MIN) < ns(ELECTION_TIMEOUT_MAX));
+// An ordinary election neither sends clients to other nodes, nor outlasts the wait for a read index.
 const _: () = assert!(ELECTION_NS < ns(LEADERLESS_TIME));
 const _: () = assert!(ELECTION_NS < ns(READ_INDEX_TIME));
+// A failover is not mistaken for downtime, even if the old leader fails just before its next tick.
 const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(DOWNTIME_MIN));
 
 // Connections
@@ -72,6 +77,7 @@ pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 /// its heartbeats prevent the election of another node, until its connections are closed.
 pub const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 
+// A leader that cannot receive is replaced before the calls of clients time out.
 const _: () = assert!(ns(CONTROL_UNACKNOWLEDGED_MAX) + ELECTION_NS < ns(DEFAULT_TIMEOUT));
 
 // The failover of clients
@@ -98,8 +104,11 @@ const LEAVE_NS: u64 = ns(ROSTER_INTERVAL) + ns(ROSTER_LATE_TIME) + ns(PROBE_TIME
 
 // When the other nodes have a new leader, the client has left the old one.
 const _: () = assert!(LEAVE_NS <= ELECTION_NS);
+// A node reports that it has no leader before the client's try at that node times out.
 const _: () = assert!(ns(LEADERLESS_TIME) < ns(TRY_TIME));
+// After two tries have timed out, a call still has time for a third.
 const _: () = assert!(2 * ns(TRY_TIME) < ns(DEFAULT_TIMEOUT));
+// Neither a mount nor a subcommand mistakes an ordinary failover for the loss of the majority.
 const _: () = assert!(ELECTION_NS + LEAVE_NS < ns(OUTAGE_TIME));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT_LONG));
@@ -133,10 +142,14 @@ const MOUNT_LEASE_NS: u64 = usable_ns(usable_ns(ns(LEASE_TIME)));
 // All leases must end within the voter lease, which each heartbeat renews. Even right before the next heartbeat, the
 // rest of the voter lease is long enough for the leader to grant a whole lease.
 const _: () = assert!(ns(HEARTBEAT_INTERVAL) + ns(LEASE_TIME) < usable_ns(ns(ELECTION_TIMEOUT_MAX)));
-// The node and the mount each renew in time.
+// A mount renews its lease in time, even if its node's lease was already due for renewal when the node granted the
+// mount's lease, and a stalled thread delays the mount.
 const _: () = assert!(2 * ns(LEASE_RENEW_AFTER) + ns(STALLED_THREAD_TIME) < MOUNT_LEASE_NS);
+// A request has enough time to outlast the lease of a dead holder.
 const _: () = assert!(ns(LEASE_TIME) < ns(LEASED_REQUEST_TIME));
+// A fresh lease is long enough for a mount to grant the kernel the longest time for attributes.
 const _: () = assert!(ns(ATTRIBUTE_CACHE_TIME) + ns(ATTRIBUTE_SCHEDULING_TIME) < MOUNT_LEASE_NS);
+// A mount remembers cached attributes for several times as long as the lease under which the kernel got them.
 const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
 // Sessions
@@ -161,11 +174,17 @@ pub const ALL_RENEWED_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_add(KEEP_A
 /// also calls this *courtesy*.
 pub const COURTESY_NS: u64 = 600_000_000_000;
 
+// A session survives several missed renewals.
 const _: () = assert!(4 * ns(KEEP_ALIVE_INTERVAL) < SESSION_TTL_NS);
+// If one node hangs, a renewal has time to try another.
 const _: () = assert!(ns(TRY_TIME) < ns(KEEP_ALIVE_TIME));
+// An ordinary failover is no break, even if the old leader fails just before its next tick.
 const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
+// Even the slowest renewal arrives before the session expires, or before an idle mount counts as silent.
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
 const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
+// Before a leader ends the session of a silent idle mount, it must have committed without a break for the courtesy
+// minus `IDLE_SILENCE_MAX`. That rest still exceeds the longest silence of a live idle mount by a session's lifetime.
 const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing: a program that has lost a lock, or was killed, must make no later changes
@@ -178,8 +197,8 @@ pub const SESSION_CONFIRMED_TIME: Duration = Duration::from_millis(500);
 /// A mount sends no command of a program that was killed. But asking the kernel about that takes time, so the mount
 /// assumes that the program is alive while its request is younger than this.
 pub const CALLER_ALIVE_TIME: Duration = Duration::from_millis(100);
-/// `keelfs lock` runs a program while it holds a lock. If the lock cannot be renewed, the kernel kills both processes
-/// at a deadline. `keelfs lock` itself kills the program this much earlier.
+/// `keelfs lock` runs a program while it holds a lock. If the lock cannot be renewed, timers of the kernel kill both
+/// the program and `keelfs lock` at a deadline. `keelfs lock` itself kills the program this much before that deadline.
 pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 
 /// A sixth of the shortest lifetime of a lock. A holder that cannot renew its lock begins to stop after four sixths of
@@ -189,8 +208,11 @@ const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 // A client learns the cluster time from each renewal of its session, so its commands are not refused for their age. An
 // idle mount renews less often, so its first command is refused, and needs a second try.
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
+// A session that has executed a command so recently cannot have expired since, even with the shortest lifetime.
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
+// A mount notices that a holder's program was killed well within the last sixth, before another client gets the lock.
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);
+// `keelfs lock` kills its program within the fifth sixth, and so only after it has asked the program to stop.
 const _: () = assert!(ns(LOCK_KILL_AHEAD) < LOCK_SIXTH_NS_MIN);
 
 // Delegations for write-behind. A *holder* is a mount that has a delegation. It changes the delegated inodes in its
@@ -208,8 +230,8 @@ pub const DELEGATION_HOLD_TIME: Duration = Duration::from_secs(10);
 /// If a node has not confirmed queued changes after this time, plus the time for sending their data, the holder sends
 /// them to another node. With each such try, the time doubles, up to [`TRY_TIME`].
 pub const FLUSH_TRY_TIME: Duration = Duration::from_secs(2);
-/// A node recalls no delegation for a request whose deadline is nearer than this. A mount uses that when it only
-/// prefetches a listing: it gives the request a shorter time, so that the prefetch ends no delegation.
+/// A node recalls no delegation for a request whose deadline is nearer than this. When a mount only prefetches a
+/// listing, it gives the request slightly less time than this, so that the prefetch ends no delegation.
 pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
 /// How long one try of a command waits for a recalled delegation to end. The wait is short, because the next try also
 /// renews the session of the waiting client.
@@ -226,13 +248,17 @@ const DELEGATION_LIFETIME_NS_MIN: u64 = *DELEGATION_LIFETIMES_NS.start();
 // The calls of other clients outlast a dead holder, and then succeed.
 const _: () = assert!(DELEGATION_LIFETIME_NS < ns(DEFAULT_TIMEOUT));
 const _: () = assert!(DELEGATION_LIFETIME_NS_MIN <= DELEGATION_LIFETIME_NS);
+// A silent holder stops using its shadow long before it can lose its delegation.
 const _: () = assert!(4 * ns(SHADOW_VALID_TIME) < DELEGATION_LIFETIME_NS_MIN);
 // A holder keeps its delegations through a failover.
 const _: () = assert!(ns(FLUSH_TRY_TIME) + ELECTION_NS < DELEGATION_LIFETIME_NS_MIN);
+// One try of a command waits long enough to start a recall.
 const _: () = assert!(ns(RECALL_TIME_MIN) < ns(RECALL_TRY_TIME));
+// The next try renews the waiting client's session before that session can expire.
 const _: () = assert!(ns(RECALL_TRY_TIME) < *SESSION_LIFETIMES_NS.start());
 // A live holder renews its session even while its queue is slow to arrive, so it does not count as silent.
 const _: () = assert!(ns(KEEP_ALIVE_INTERVAL) < HOLDER_SILENT_NS);
+// A subcommand waits for a mount longer than the mount waits for the cluster by default.
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_SYNC_TIMEOUT));
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));
 

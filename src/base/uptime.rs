@@ -42,6 +42,7 @@ impl Awake {
         if has_slept_again && !bugs::is_enabled(Bug::LeaseOutlastsSleep) {
             *seen = SleepSoFar { total, woke: Some(Instant::now()) };
         }
+        // The exact end of the last sleep is unknown. Only a `start` after the sleep was noticed is certainly later.
         seen.woke.is_none_or(|woke| start > woke)
     }
 }

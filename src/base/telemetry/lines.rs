@@ -47,11 +47,12 @@ impl Write for Lines {
             return Ok(line.len());
         }
 
-        let log_keeps_up = queue.bytes == 0;
+        let has_earlier_lines = queue.bytes > 0;
         queue.lines.push_back(line.into());
         queue.bytes += line.len();
         CHANGED.notify_all();
-        if log_keeps_up {
+        // If earlier lines are still unwritten, the log may be slow or stuck, so the caller does not wait.
+        if !has_earlier_lines {
             CHANGED.wait_while_for(&mut queue, |queue| queue.bytes > 0, LINE_TIME);
         }
         Ok(line.len())
@@ -78,7 +79,7 @@ fn write_lines(mut write: impl FnMut(&[u8]) -> Result<()>) {
         let mut queue = QUEUE.lock();
         CHANGED.wait_while(&mut queue, |queue| queue.lines.is_empty());
         let line = queue.lines.pop_front().unwrap_or_default();
-        // Dropped lines are reported after the last line in the queue.
+        // Report the dropped lines only if this line is the last in the queue, which means that the log has caught up.
         let unreported = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
         drop(queue);
 
