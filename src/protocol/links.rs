@@ -92,7 +92,8 @@ impl Links {
             // are opened again. Calls in flight are not affected, because each has a clone of its link.
             open.clear();
         }
-        // A `Control` connection, as heartbeats use it too, is closed sooner if its data is not acknowledged.
+        // Requests for a read index are small, and reads wait for them. So they use the purpose `Control`, as
+        // heartbeats do: such a connection is closed sooner than others if the peer does not acknowledge its data.
         let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
         let connect = || Link::new(self.own.clone(), to.address, to.node, purpose);
         open.entry(to).or_insert_with(connect).clone()
@@ -167,10 +168,12 @@ impl Links {
                 Request::Flush(_) => Destination { lane: ConnectionKind::Queue, ..to },
                 _ => to,
             };
+            // `TryError` has no variant for a request that cannot be encoded. `Unreadable` at least carries the reason.
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
             match self.exchange(to, message, deadline).await {
                 Ok(response) => Ok(response),
-                // A node of an earlier release refuses a message that it cannot decode.
+                // A node refuses a message that it cannot decode. If this kind of request was added in a recent release
+                // (`is_new`), the refusal is taken to mean that the node runs an earlier one.
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
                     self.warn_of_failed_handshake(&error);
