@@ -117,6 +117,7 @@ impl Bursts {
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
         let Some(burst) = &mut self.latest else { return };
         let extended_end = burst.end + time;
+        // The wait began at `now - time`. So this is `now - time < burst.end`, with `time` added to both sides.
         let has_begun_during_burst = now < extended_end;
         if has_begun_during_burst {
             burst.end = extended_end.min(now + BURST_TIME);
@@ -140,6 +141,8 @@ impl Burst {
         self.quick_changes >= QUICK_CHANGES && !self.is_spoiled
     }
 
+    /// What the next burst at the same inode needs to know of this one. `used_twice` gets the inodes that both this
+    /// burst and its own predecessor have used.
     fn into_previous(self) -> PreviousBurst {
         let mut used_twice = self.previous.map(|before| before.used).unwrap_or_default();
         used_twice.retain(|ino| self.used.contains(ino));

@@ -52,7 +52,7 @@ pub struct Holder {
     pub policy: Policy,
     /// Follows a program that goes through a whole tree, such as `rm -r`.
     pub walk: Walk,
-    /// The inodes that this program will probably reach next. The next grant asks for them too.
+    /// The inodes that the program which `walk` follows will probably reach next. The next grant asks for them too.
     pub predicted: Vec<Ino>,
     /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
     /// each grant also supplies the numbers for new inodes.
@@ -87,8 +87,9 @@ pub struct Delegation {
     valid_until: Duration,
     /// The source of the times of queued changes.
     clock: LeaderClock,
-    /// The latest time that a queued change may get. A queued change moves the cluster's wall time forward to its own
-    /// time, but only up to a limit. Before format 13, the cluster refused a change beyond that limit.
+    /// The latest time that a queued change may get: `AHEAD_NS_MAX` after the leader's clock in the last status. A
+    /// queued change moves the cluster's wall time forward to the time of the change, but at most `CLOCK_AHEAD_NS_MAX`
+    /// beyond the leader's clock. Before format 13, the cluster refused a change beyond that limit.
     time_max: Timestamp,
 }
 
@@ -211,7 +212,7 @@ impl Holder {
     }
 
     /// The entries of a request that may be sent while others are in flight. `None`: the queue has too little data for
-    /// that, or a grant or the return is due, which must travel alone.
+    /// that, or a grant or the return is due. Those are sent only when no other request is in flight.
     pub fn further_request(&mut self, now: Instant) -> Option<Batch> {
         let delegation = self.delegation.as_ref()?;
         if !delegation.may_stream || delegation.must_be_returned(now) {
@@ -247,6 +248,7 @@ impl Holder {
             }
         }
 
+        // If the client has a scoped certificate, its node fills in `within`.
         let grant = Grant { inodes, format: FORMAT, lifetime_ns: lifetime.as_nanos() as u64, within: None };
         self.queue.push(QueuedStep::Grant(grant));
         self.requested = Some(requested);
@@ -318,7 +320,9 @@ impl Holder {
             clock,
             time_max,
         });
+        // Renew a delegation that existed before. A new delegation has these values already.
         delegation.valid_until = valid_until;
+        // Each measurement gives bounds for the leader's clock. Combined with the earlier bounds, they become tighter.
         delegation.clock = clock.narrowed_by(delegation.clock);
         delegation.time_max = time_max;
         delegation.shadow.take(status);

@@ -26,8 +26,9 @@ use std::time::Duration;
 
 /// The most entries in one request.
 const BATCH_ENTRIES_MAX: usize = 256;
-/// The most bytes of encoded commands in one entry, and also in one request. Their data has a separate limit,
-/// `BODY_BYTES_MAX`.
+/// The most bytes of encoded commands in one entry, and also in one request. A node accepts at most `COMMAND_BYTES_MAX`
+/// for the whole encoded request, so a quarter is left for its other contents, such as grants. The data of the commands
+/// has a separate limit, `BODY_BYTES_MAX`.
 const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
 /// The bytes that an encoded change needs in addition to its command.
 const CHANGE_BYTES: usize = 64;
@@ -135,12 +136,14 @@ impl Queue {
     /// sent. So the queue holds only what can be sent in about a second, even on a slow network.
     pub fn has_space(&self) -> bool {
         // The next change may be as large as a whole command with its body, and must still fit below `QUEUE_BYTES_MAX`.
-        let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
-        self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
+        let bytes_max = QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX;
+        let bytes_of_one_second = self.rate.clamp(RATE_MIN, bytes_max);
+        self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_of_one_second
     }
 
     /// Whether it pays to send the next request while others are in flight: the link is fast, and the unsent entries
-    /// have the data of a large file, but no grant or return.
+    /// have the data of a large file, but no grant or return. The data counts as that of a large file if the next entry
+    /// fills at least half of a request, and all unsent entries together fill a whole one.
     pub fn has_stream(&self) -> bool {
         let is_link_fast = self.rate >= STREAM_RATE_MIN;
         let is_next_large = self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2);
@@ -270,8 +273,9 @@ impl Queue {
     }
 }
 
-/// Extend the write `last` by the write `next`, if `next` continues it. Returns whether the two were merged. Merging
-/// saves memory on all nodes, because each write makes an extent.
+/// Extend the write `last` by the write `next`, if `next` has data, continues `last`, and has the same credentials. The
+/// merged write has the time of `next`. Returns whether the two were merged. Merging saves memory on all nodes, because
+/// each write makes an extent.
 fn merge_writes(last: &mut Change, next: &Change) -> bool {
     if last.credentials != next.credentials || next.command.body_length() == 0 {
         return false;

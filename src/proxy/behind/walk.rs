@@ -19,7 +19,8 @@ use std::time::Instant;
 
 /// For each file that a program has changed, at most so many inodes are borrowed ahead.
 const AHEAD_PER_CHANGE: usize = 8;
-/// The most levels that are remembered.
+/// Only this many levels, from the top, are searched for the parent of a directory. So at most one more level is
+/// remembered, and a directory below that level begins a new walk.
 const DEPTH_MAX: usize = 64;
 /// The most files and subdirectories that are remembered of one directory.
 const ENTRIES_MAX: usize = 4096;
@@ -36,7 +37,8 @@ pub struct Walk {
 /// A directory that the program has listed, and has not left yet.
 struct Level {
     directory: Ino,
-    /// The position in the listing up to which entries were counted. The same page can be reported more than once.
+    /// The position in the listing of the last entry that was counted. A program may list the same entries again, and
+    /// they must not be counted twice.
     cookie: u64,
     /// The subdirectories that the program has not listed yet.
     unvisited: Vec<Ino>,
@@ -45,7 +47,7 @@ struct Level {
     /// The files in this directory itself.
     own: FileCounts,
     /// The files below those subdirectories that the program has already left.
-    below: FileCounts,
+    finished_subtrees: FileCounts,
 }
 
 /// How many files a program has listed, and how many of them it has changed.
@@ -101,9 +103,9 @@ impl Walk {
         if let Some(parent) = self.levels.last_mut() {
             parent.unvisited.retain(|other| *other != directory);
             // Add the files of the levels that were left to the parent's totals.
-            for counts in finished.iter().flat_map(|level| [level.own, level.below]) {
-                parent.below.listed += counts.listed;
-                parent.below.changed += counts.changed;
+            for counts in finished.iter().flat_map(|level| [level.own, level.finished_subtrees]) {
+                parent.finished_subtrees.listed += counts.listed;
+                parent.finished_subtrees.changed += counts.changed;
             }
         }
         self.levels.push(Level::new(directory));
@@ -122,14 +124,14 @@ impl Walk {
     /// is not part of it, because it needs none of the listed files that are still unchanged.
     pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
         // Predict only below the highest directory in whose finished subdirectories most files were changed.
-        let top = self.levels.iter().position(|level| level.below.are_mostly_changed())?;
+        let top = self.levels.iter().position(|level| level.finished_subtrees.are_mostly_changed())?;
         let levels = &self.levels[top..];
         let needs_listed_file = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));
         if !needs_listed_file {
             return None;
         }
 
-        let changed: usize = levels.iter().map(|level| level.below.changed).sum();
+        let changed: usize = levels.iter().map(|level| level.finished_subtrees.changed).sum();
         Some(Forecast {
             entered: levels.iter().map(|level| level.directory).collect(),
             trees: levels.iter().flat_map(|level| level.unvisited.iter().rev()).copied().collect(),
@@ -141,7 +143,14 @@ impl Walk {
 impl Level {
     fn new(directory: Ino) -> Level {
         let none = FileCounts::default();
-        Level { directory, cookie: 0, unvisited: Vec::new(), unchanged: HashSet::new(), own: none, below: none }
+        Level {
+            directory,
+            cookie: 0,
+            unvisited: Vec::new(),
+            unchanged: HashSet::new(),
+            own: none,
+            finished_subtrees: none,
+        }
     }
 
     /// Remember an entry of this directory's listing, unless it is known or there are too many.

@@ -68,6 +68,8 @@ impl SequentialReader {
     ) {
         let whole_windows = (self.to - self.from).min(bytes_max) / WINDOW_BYTES;
         let end = file_size.min(self.to + whole_windows * WINDOW_BYTES);
+        // Continue after the last requested window. Without one, begin at the next boundary of a window: the bytes
+        // before that boundary are left to the program's own reads.
         let first = match self.windows.back() {
             Some(last) => last.end(),
             None => self.to.next_multiple_of(WINDOW_BYTES),
@@ -102,6 +104,7 @@ impl ReadAhead {
         file_size: u64,
         fetch: impl Fn(FileRange) -> Option<BoxFuture<'static, ()>>,
     ) {
+        // Reading ahead begins only after a whole window was read in sequence, and then nothing is left of such a file.
         if file_size <= WINDOW_BYTES {
             return;
         }
@@ -129,8 +132,8 @@ impl ReadAhead {
         readers.push_back(reader);
     }
 
-    /// Forget the sequence that this range continues, so that it begins again. Call this if its windows were of no use,
-    /// because the file changes or the cache is too small.
+    /// Forget the sequence that this range continues, so that reading ahead pauses until a new sequence has grown. Call
+    /// this if the fetched windows were of no use, because the file changes or the cache is too small.
     pub(crate) fn forget(&self, range: FileRange) {
         self.readers.lock().retain(|reader| !reader.is_continued_by(range));
     }

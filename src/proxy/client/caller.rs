@@ -2,7 +2,8 @@
 //!
 //! A command must not be sent again after its program was killed. For example, the program held a lock, and its write
 //! is being retried. Once the program is dead, another program may get the lock, and the late write would change that
-//! program's data. The front end names the caller in a task-local variable, and the client checks it before each try.
+//! program's data. So the *front end*, here the mount's code that handles the kernel's requests, names the caller in a
+//! task-local variable, and the client checks that caller before each try.
 //!
 //! Some commands have no waiting thread, such as those that write the pages of a mapped file back. For them, the front
 //! end supplies its own test instead ([`Caller::until`]).

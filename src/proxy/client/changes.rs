@@ -58,7 +58,7 @@ type Block = (Ino, u64);
 pub(super) struct Changes {
     /// The current value of the counter that serves as the time.
     pub(super) now: u64,
-    /// The most objects, and the most blocks, that are remembered.
+    /// The limit for the stored times of objects and files together. The times of blocks have the same limit again.
     items_max: usize,
     /// The objects that anything but an own write has touched.
     objects: ChangeTimes<Object>,
@@ -79,7 +79,8 @@ impl Changes {
         }
     }
 
-    /// Whether too many times are stored. The owner must then call [`Changes::touch_all`], which drops them.
+    /// Whether too many times of objects and files are stored. The cache must then call [`Changes::touch_all`], which
+    /// drops them. The times of blocks do not count here, because [`Changes::end`] limits them.
     pub(super) fn is_full(&self) -> bool {
         self.objects.last.len() + self.files.last.len() >= self.items_max
     }
@@ -142,6 +143,8 @@ impl Changes {
 
     /// Whether nothing but own writes has touched these objects since this time.
     pub(super) fn are_untouched_except_by_own_writes(&self, objects: &[Object], since: u64) -> bool {
+        // `has_changed` considers `all_changed_at` too. But `touch_all` must also outdate an answer that depends on no
+        // object, and for an empty list `has_changed` is never called.
         let has_all_changed = self.objects.all_changed_at > since;
         !has_all_changed && !objects.iter().any(|object| self.objects.has_changed(object, since))
     }

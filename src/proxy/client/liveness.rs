@@ -36,6 +36,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
+        // `holder_session` matters only for reads of delegated inodes, so this task leaves it unset.
         let client = Client { inner, holder_session: Arc::default() };
         // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
         // by itself, and is cancelled when the request ends.
@@ -44,7 +45,8 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
             () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}
             _ = client.leave_silent_nodes() => {}
         }
-        // If the client has left the first node of its list some time ago, see whether it can go back.
+        // The client prefers the first node of its list. If it has left that node some time ago, test whether the node
+        // works again, and then return to it.
         client.test_preferred_node().await;
     }
 }
@@ -63,6 +65,7 @@ impl Client {
         let Route::Remote(node) = *target else { return pending().await };
         let mut silent = self.inner.silent.subscribe();
         while silent.changed().await.is_ok() {
+            // `silent` has the node that was last found silent, which may be another one than this request's.
             if *silent.borrow() != Some(node) {
                 continue;
             }

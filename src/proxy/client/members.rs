@@ -19,8 +19,8 @@ use tokio::time::timeout_at;
 const ROSTER_TIME: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Use the addresses of all members from now on, and refuse the revoked certificates. Does nothing if no node
-    /// answers.
+    /// Use the addresses of all members from now on, and refuse the revoked certificates. The client keeps its list of
+    /// nodes if no node answers, or if the answer yields no address at all.
     pub async fn learn_members(&self, deadline: Instant) {
         if let Ok(members) = self.members(deadline).await
             && !members.is_empty()
@@ -84,7 +84,9 @@ impl Client {
     /// The members that are witnesses, as the first node that answers knows them.
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
         // The ids of the witnesses are not in the roster itself, but in the body of the response, as 8 bytes each.
-        let body = self.ask_of(None, |_| GetRoster {}, deadline).await?.body;
+        // Unlike `ask`, `ask_of` returns that body too.
+        let any_node = None;
+        let body = self.ask_of(any_node, |_| GetRoster {}, deadline).await?.body;
         let (ids, _) = body.as_chunks();
         Ok(ids.iter().copied().map(NodeId::from_le_bytes).collect())
     }

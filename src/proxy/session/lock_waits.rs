@@ -65,8 +65,8 @@ impl LockWaits {
 
     /// Keep the list up to date, as long as it has waiters.
     async fn follow(self, client: Client, session: SessionId, list: WaitList) {
-        // The hash of the list that the waiters know, or 0 if they know none. The node responds as soon as its own list
-        // has another hash.
+        // The hash of the list that was last published to the waiters; 0 while no list from a node is published. The
+        // node responds as soon as its own list has another hash.
         let mut known_hash = 0;
         loop {
             let has_ended = self.end_if_unused(session, &list);
@@ -75,6 +75,7 @@ impl LockWaits {
             }
 
             let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
+            // `ask_tree` calls this closure for each try, with the milliseconds that the node may take for that try.
             let request =
                 |wait_ms: u32| AwaitLocks { session, seen: known_hash, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
@@ -101,6 +102,8 @@ impl LockWaits {
     /// Remove the list of this session if it has no waiters. Returns whether it was removed.
     fn end_if_unused(&self, session: SessionId, list: &WaitList) -> bool {
         let mut lists = self.lists.lock();
+        // Each waiter has a receiver of the list, and a channel without receivers counts as closed. New waiters
+        // subscribe under the lock of `lists`, so none can appear between this test and the removal.
         let has_waiters = !list.is_closed();
         if has_waiters {
             return false;

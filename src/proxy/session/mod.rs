@@ -38,7 +38,8 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// The most numbers from the first outstanding to the newest one.
+/// The most numbers from the first outstanding to the newest one. The cluster refuses further commands of a session for
+/// which it keeps `SESSION_OUTSTANDING_MAX` replies. With half of that, a client stays well below the limit.
 const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
 
 /// The sequence numbers of one session.
@@ -86,7 +87,8 @@ pub(super) struct Session {
     window: Mutex<SequenceWindow>,
     /// Notified whenever a number stops being outstanding.
     window_moved: Notify,
-    /// When the last successful command was sent, as the time since the boot. The session was alive after that time.
+    /// When the last successful command was sent, as the time since the boot. The cluster has executed that command, so
+    /// the session was still alive at that time.
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
     pub(super) is_registered: AtomicBool,
@@ -111,6 +113,7 @@ impl Session {
     pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<SequenceGuard> {
         let _first_waiter = timeout_at(deadline.into(), self.first_waiter.lock()).await.ok()?;
         loop {
+            // Listen before the test, so that a number which is released in between still wakes this task.
             let window_moved = self.window_moved.notified();
             let begun = self.try_begin();
             if let Some(guard) = begun {
@@ -149,6 +152,7 @@ impl Session {
 pub(super) struct SequenceGuard {
     session: Arc<Session>,
     sequence: Sequence,
+    /// The lowest outstanding number at the time when `sequence` was taken.
     first_outstanding: Sequence,
     settled: bool,
 }
