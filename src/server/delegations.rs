@@ -35,7 +35,7 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout_at};
 
 /// With less free space than this, the leader delegates nothing. All changes are then synchronous, so that the program
-/// whose change finds the disks full gets the error.
+/// whose change finds the disks full gets the error. The value is twice what the queues of all holders can contain.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
 /// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
@@ -74,7 +74,8 @@ impl Delegations {
         if *last_recalled != blocked.delegation && self.awaits_recall(blocked.delegation) {
             self.propose_recall(blocked, deadline).await?;
             // The recall of a courtesy is not remembered. Its number is that of a session, which needs another recall
-            // when the mount falls silent again.
+            // when the mount falls silent again. The number of a session is the log index of the entry that opened the
+            // session, so it is never the id of a real delegation.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;
@@ -90,6 +91,7 @@ impl Delegations {
         self.replica.state().is_recalled(delegation) == Some(false)
     }
 
+    /// Have the leader propose the recall. `Ok`: the command has an outcome, which may also be a refusal.
     async fn propose_recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let recall = Request::sessionless(Command::Recall(blocked));
         let client_time = None;
@@ -191,7 +193,8 @@ impl Delegations {
         for mut entry in entries {
             if let QueuedStep::Grant(grant) = &mut entry.step {
                 asked = grant.inodes.clone();
-                // Without space, the grant is proposed without inodes, and so delegates nothing.
+                // Without space, the grant is proposed without inodes, and so delegates nothing. With space, the list
+                // is only cut to the limit for one entry.
                 grant.inodes.truncate(if has_space { QUEUED_ITEMS_MAX } else { 0 });
             }
             let command = Command::Queued(entry);
@@ -199,8 +202,9 @@ impl Delegations {
             if let Err(refusal) = check_body(&command, &body) {
                 return Ok(Err(refusal));
             }
-            // A mount with a lease gets no invalidations for its own commands whose sequence number is above some
-            // threshold. It needs none for its queued entries either, so these get the highest possible number.
+            // A mount with a lease gets no invalidations for its own commands, from the sequence number on that it has
+            // named in `NameSession`. The mount needs none for its queued entries either. So these entries get the
+            // highest possible number, which is never below the named one.
             let sequence = Sequence(u64::MAX);
             requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
         }

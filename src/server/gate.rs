@@ -56,7 +56,8 @@ impl ReadGate {
         ReadGate { rounds: Arc::new(rounds) }
     }
 
-    /// Wait for the next round, and return its result.
+    /// Wait for the next round, and return its result. If the deadline passes first, the read fails with `NoMajority`,
+    /// because no leader has supplied an index in time.
     pub(crate) async fn pass(&self, deadline: Instant) -> RoundResult {
         let _waiting = self.rounds.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
         // Join the round that has not started yet. The first read that needs such a round schedules it.
@@ -108,7 +109,7 @@ mod tests {
         tokio::spawn(async move { gate.pass(later()).await })
     }
 
-    /// Wait until so many reads wait, beside the one whose round runs.
+    /// Wait until `count` reads wait for the next round. One more permit is held by the read whose round is running.
     async fn waiting(gate: &ReadGate, count: usize) {
         while WAITING_MAX - gate.rounds.permits.available_permits() != count + 1 {
             tokio::task::yield_now().await;

@@ -127,7 +127,8 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // The empty list of dependencies lets a node with a lease return at once, and begin the recall.
+                // Before a node with a lease returns a value, it applies the pending entries that touch the value's
+                // dependencies. With an empty list it waits for none of them, so the recall begins at once.
                 return (Err(delegations), Some(Vec::new()));
             }
             let (value, dependencies) = evaluate(state);
@@ -164,7 +165,8 @@ impl Reader {
         let resolve_path = Query::Resolve { path };
         let blockers_in = |state: Arc<State>| match state.answer(&resolve_path) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
-            // The path does not exist, but its creation may be in a holder's queue. Session 0 exempts no holder.
+            // The path does not exist, but its creation may be in a holder's queue. The second argument names a session
+            // whose delegation does not count. Here all delegations count, and no session has the number 0.
             _ => state.blockers(&resolve_path, SessionId(0)),
         };
 
@@ -173,6 +175,7 @@ impl Reader {
         self.state(Freshness::Linearizable, deadline).await?;
         loop {
             let Some(at) = views.keep() else { return Ok(None) };
+            // `get` fails only if the view has ended already. The client then learns that at its first use of the view.
             let blockers = views.get(at).map(blockers_in).unwrap_or_default();
             if blockers.is_empty() {
                 return Ok(Some(at));
@@ -359,9 +362,10 @@ impl Reader {
     }
 
     /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
-    /// reserves. Only the leader knows that number, so a follower asks it. On the leader, or if the leader does not
-    /// answer, this node's own figure counts.
+    /// reserves. Only the leader knows that number, so a follower asks the leader. If the leader does not answer, the
+    /// follower reports the free space of its own disk.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
+        // `None`: this node is the leader itself, or has got no answer from the leader.
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
             None => self.replica.writable_bytes(),
@@ -391,7 +395,8 @@ fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
 
 /// Run a [`content_query`], which says where the bytes of a range are.
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    // `answer` hands the other tasks to another thread. That is worth its cost only for a range with many extents.
+    // The function `answer` treats every query for content as slow, and hands the other tasks to another thread. That
+    // is worth its cost only for a range with many extents. For other ranges, the state is asked directly.
     let is_slow =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
     let found = if is_slow { answer(state, query) } else { state.answer(query) };

@@ -189,6 +189,7 @@ impl Server {
             Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
             Request::RenewLease(renew) => self.renew_lease(renew).await,
             Request::NameSession(name) => self.name_session(name),
+            // This client may read the whole tree. For a scoped certificate, `keep_view` is called with another path.
             Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::EndView(end) => self.end_view(end),
@@ -247,8 +248,8 @@ impl Server {
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
         let tried = self.submit(submit.request, body, client_time, deadline(submit.wait_ms)).await;
-        // `uncertain` would mean that this node has made an earlier try with an unknown outcome. It never repeats
-        // those.
+        // `uncertain` would mean that this node has made an earlier try with an unknown outcome. But after such a try,
+        // this node makes no further one: only the client does.
         let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
         (respond::<Submit>(executed), self.time_as_body())
     }
@@ -318,8 +319,8 @@ impl Server {
         respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
     }
 
-    /// A client with a lease names its session. From the sequence number `first` on, the client needs no invalidations
-    /// for the commands of that session, because they are its own.
+    /// A client with a lease tells this node which session is its own. The node then sends the client no invalidations
+    /// for that session's commands with a sequence number of at least `first`: the client drops what they touch itself.
     fn name_session(&self, NameSession { client, session, first }: NameSession) -> Response {
         self.inner.replica.leases().name_session(client, session, first);
         respond::<NameSession>(Ok(()))
@@ -371,8 +372,9 @@ impl Server {
         (respond::<GetOrphans>(Ok(orphans)), body)
     }
 
-    /// Whether an idle mount may renew its session seldom, because the session holds nothing. Only a node whose state
-    /// is up to date may say yes.
+    /// Whether an idle mount may renew its session seldom, because the session holds nothing: no lock, delegation or
+    /// deleted file. Only a node whose state is up to date may say yes. A state that is older than `client_time` may
+    /// lack the mount's last commands.
     fn may_idle(&self, MayRest { session, heard: client_time }: MayRest) -> Response {
         let state = self.inner.replica.state();
         // A node that is cut off would not learn that the session has come to hold a deleted file.
@@ -498,8 +500,8 @@ impl Server {
     }
 
     /// Return the events, such as the creation of a file, that follow the entry `after`. If there are none, wait for
-    /// half of the request's time. A client that begins to watch has no `after`, and only gets the index at which to
-    /// begin.
+    /// some, but only for half of the request's time, so that the empty response still reaches the client in time. A
+    /// client that begins to watch has no `after`, and only gets the index at which to begin.
     async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
@@ -508,8 +510,8 @@ impl Server {
         // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
         // lease learns of commits at once.
         let applied_index = |state: &Arc<State>| {
-            // A node with a lease waits for the entries that touch the dependencies. Any state that has reached `after`
-            // is new enough, so an empty list avoids that wait.
+            // A state that has reached `after` is new enough. An empty list of dependencies lets a node with a lease
+            // answer from such a state at once. With unknown dependencies, the node gets a read index first.
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
             (state.applied(), dependencies)
@@ -589,8 +591,9 @@ impl Server {
         // A command that needs a delegated inode is refused, and that refusal recalls the delegation. The node then
         // waits for the end of the delegation, and normally leaves the next try to the client.
         //
-        // Only a command for snapshots is proposed again here. It needs all delegations to have ended at the same time,
-        // and their holders would borrow again during the pause between the client's tries.
+        // Only a command for snapshots is proposed again here. Such a command needs a moment without any delegation,
+        // and the holders would borrow again during the pause between the client's tries. For all other commands,
+        // `request_to_repeat` is `None`, so the loop runs once.
         let request_to_repeat =
             if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
         let mut next_try = Some(request);
