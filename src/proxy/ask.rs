@@ -12,7 +12,7 @@ use keelfs_protocol::Failure;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-/// The entries in one page of a mount's listing. A cached page serves only a query of the same size.
+/// The entries in one page of a mount's listing. A cached page serves only a query with the same `limit`.
 pub const PAGE_ENTRIES: u32 = 256;
 
 /// A query whose answer is a `T`.
@@ -30,8 +30,8 @@ pub trait Within<R>: Sized {
 /// One page of the listing of a directory.
 pub struct Page {
     pub entries: Vec<DirectoryEntry>,
-    /// A cookie is the position of an entry in the listing. All current entries of the directory have cookies below
-    /// `end`.
+    /// The end of the whole listing, not of this page: all current entries of the directory have cookies below `end`. A
+    /// cookie is the position of an entry in the listing.
     pub end: u64,
 }
 

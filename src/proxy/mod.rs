@@ -77,7 +77,7 @@ pub struct Proxy {
     lock_waits: LockWaits,
 }
 
-/// [`Request::sessionless`], for programs that use this path of an earlier release.
+/// [`Request::sessionless`] under its name in an earlier release, kept for programs that use the library.
 pub fn sessionless(command: Command) -> Request {
     Request::sessionless(command)
 }
@@ -170,6 +170,7 @@ impl Proxy {
     /// a `KeepAlive`, which costs a log entry.
     pub async fn confirm_session(&self, session: SessionId, deadline: Instant) -> Result<(), Failure> {
         let live = self.shared.current.session(deadline).await?;
+        // `confirmed` is when the session's last successful command was sent, as a time since the boot.
         let was_alive_recently = live.id == session && since_boot() < *live.confirmed.lock() + SESSION_CONFIRMED_TIME;
         if was_alive_recently {
             return Ok(());
@@ -340,8 +341,8 @@ impl Proxy {
         Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
     }
 
-    /// As [`Proxy::query`], but always from the cluster, after a majority has confirmed that the answer is the newest
-    /// one. The answer may lack queued changes.
+    /// As [`Proxy::query`], but always from the cluster, and without relying on leases: a majority first confirms that
+    /// the leader still leads. The answer may lack queued changes.
     pub async fn confirmed_query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
@@ -354,7 +355,8 @@ impl Proxy {
         Some(self.shared.cache.get()?.hold())
     }
 
-    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode that may be borrowed.
+    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. If the inode is borrowed, the guard also has
+    /// its current attributes from memory. `None`: the kernel must not cache the attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         match self.behind.get() {
             Some(behind) => behind.hold_attributes(ino),
@@ -437,11 +439,11 @@ impl Proxy {
 
             // Try again while the file changes during the read, but only for half of the time. The last attempt needs
             // time to end, or a busy file would look like a cluster without a majority.
-            let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+            let retry_until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
                 // The future is boxed because it is large, and a read from memory does not need it.
                 match Box::pin(self.read_one_version(range, freshness, deadline)).await {
-                    Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
+                    Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < retry_until => {}
                     read => return read,
                 }
             }
@@ -468,6 +470,7 @@ impl Proxy {
             let length = range.length - bytes.len() as u32;
             let rest = FileRange { ino: range.ino, offset, length };
             let (next_head, more) = self.shared.client.read(rest, freshness, deadline).await?;
+            // An unchanged file has more bytes here. An empty response is refused too, or the loop would never end.
             if next_head != head || more.is_empty() {
                 return Err(Refusal::VersionMismatch { current: next_head.version }.into());
             }
@@ -535,8 +538,9 @@ impl Proxy {
         let _ = self.shared.open_files.set(list);
     }
 
-    /// Wait until the cluster asks about orphans that are in use here, and return them. The cluster asks about once a
-    /// second, as long as there are such orphans. A front end that can do without one of them calls [`Proxy::closed`].
+    /// Wait until the cluster asks about orphans, inodes without a name, that are in use here, and return them. The
+    /// cluster asks about once a second, as long as there are such orphans. If no program has one of them open, the
+    /// front end can end its uses of that orphan with [`Proxy::closed`].
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
             let asked = self.shared.orphans_asked.notified();
@@ -549,7 +553,7 @@ impl Proxy {
     }
 
     /// Wait until the state may have changed since `seen` (0: return at once), or until the deadline. Returns the
-    /// newest applied index.
+    /// node's applied index, or `seen` if the request has failed or the node lags behind `seen`.
     pub async fn changed_since(&self, seen: LogIndex, deadline: Instant) -> LogIndex {
         let changed = self.shared.client.ask(|wait_ms| AwaitChange { seen, wait_ms }, deadline).await;
         changed.map_or(seen, |index| index.max(seen))

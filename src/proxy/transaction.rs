@@ -65,7 +65,8 @@ impl Proxy {
         contents: Vec<Bytes>,
     ) -> Result<Reply, Failure> {
         let parts_by_write: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
-        // One file gets the index of the transaction as its version, and each other file needs a piece.
+        // Each step with a target, a write or a rename, leaves a file that needs a new version. One such file gets the
+        // index of the transaction, and each other one needs a piece.
         let versions_needed = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
         // Stage the contents, and as many empty bodies as are missing for those versions.
         let mut bodies = parts_by_write.concat();
@@ -84,13 +85,13 @@ impl Proxy {
         transaction.spares = inodes.collect();
 
         let Sender { session, credentials, timeout } = sender;
-        let last_try = Instant::now() + timeout;
+        let retry_until = Instant::now() + timeout;
         // Declared outside the loop, so that the spares that one round stages stay open during the next round.
         let mut newer_spares: Vec<InUse>;
         loop {
             let command = Command::Transaction(Box::new(transaction.clone()));
             match self.submit_within(session, credentials, command, Bytes::new(), Instant::now() + timeout).await {
-                Err(Failure::Refused(Refusal::Raced)) if Instant::now() < last_try => {}
+                Err(Failure::Refused(Refusal::Raced)) if Instant::now() < retry_until => {}
                 outcome => return outcome,
             }
             // `Raced` means that another client has changed a file since the pieces were staged. The index of a piece
@@ -117,7 +118,8 @@ impl Proxy {
         let deadline = Instant::now() + timeout;
         loop {
             let reply = match self.submit_within(session, credentials, command.clone(), body.clone(), deadline).await {
-                // No other client can see a piece. So even if the command was executed, nothing visible has changed.
+                // No other client can see a piece. So even if the command was executed, nothing visible has changed,
+                // and `NoMajority` is the failure that tells the caller so.
                 Err(Failure::Unknown) => return Err(Failure::NoMajority),
                 staged => staged?,
             };

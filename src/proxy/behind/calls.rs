@@ -39,7 +39,7 @@ pub struct WriteBehind {
 pub struct WriteBehindStatus {
     pub borrowed_inodes: usize,
     pub queued_changes: usize,
-    /// This and the following counters begin when the proxy is opened.
+    /// This and the following counters are totals since the proxy was opened.
     pub lost_changes: usize,
     pub recalls: u64,
     /// How many changes were not queued, and so waited for the cluster, with the name of each reason.
@@ -90,6 +90,7 @@ impl WriteBehindClient {
         mut check: impl FnMut(&mut Holder) -> Option<T>,
     ) -> Result<T, Failure> {
         loop {
+            // Listen before the check, so that progress between the check and the wait is not missed.
             let progress = self.progress.notified();
             let checked = check(&mut self.holder.lock());
             if let Some(value) = checked {
@@ -115,6 +116,7 @@ impl WriteBehindClient {
 
     /// Wait until the cluster has the entry of the queue with this number, or the queue was given up.
     pub(super) async fn wait_confirmed(&self, entry: u64, deadline: Instant) -> Result<(), Failure> {
+        // When the queue is given up, all its entries count as confirmed.
         self.wait_until(deadline, |holder| holder.queue.confirmed >= entry).await
     }
 
@@ -161,6 +163,7 @@ impl WriteBehindClient {
             }
         }
 
+        // `note_closed` says that the last changes are durable, which is not true if the loop has given them up.
         let has_lost_nothing = self.holder.lock().lost_changes == lost_before;
         if has_lost_nothing && let Some(programs) = self.programs.get() {
             programs.note_closed();

@@ -18,7 +18,7 @@ use keelfs_fs::Timestamp;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Two clocks are assumed to drift apart by at most one part in so many.
+/// Two clocks are assumed to drift apart by at most the elapsed time divided by this number: 0.2 ms in each second.
 const DRIFT_PARTS: i128 = 5000;
 /// A response is assumed to travel at most this long, so an estimate from the bounds is at most this far above the
 /// lower bound. That matters after a large or repeated request, whose upper bound is far too high.
@@ -38,8 +38,10 @@ impl LeaderClock {
     /// `stamped` and `answered` are the leader's two readings in between.
     pub fn measured(sent: Instant, stamped: Timestamp, answered: Timestamp, received: Instant) -> LeaderClock {
         let earliest = nanos(answered);
-        // `stamped` is later than `answered` only if the leader's clock was set back in between.
+        // `stamped` is later than `answered` only if the leader's clock was set back in between. `stamped` is then a
+        // reading of the old setting, so `answered` takes its place.
         let latest = nanos(stamped.min(answered)) + (received - sent).as_nanos() as i128;
+        // If the leader's clock was set forward in between, `latest` may be below `earliest`, and is raised to it.
         LeaderClock { at: received, earliest, latest: latest.max(earliest) }
     }
 
@@ -72,7 +74,7 @@ impl LeaderClock {
 }
 
 /// Choose a time between the bounds. If this machine's `own` clock is within them, it is assumed to be synchronized
-/// better than the bounds can tell. Otherwise this is the middle, but at most `TRAVEL_NS_MAX` above the lower bound.
+/// with the leader's, and is chosen. Otherwise choose the middle, but at most `TRAVEL_NS_MAX` above `earliest`.
 fn estimate(earliest: i128, latest: i128, own: i128) -> i128 {
     if (earliest..=latest).contains(&own) {
         return own;

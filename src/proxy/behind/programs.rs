@@ -17,7 +17,8 @@ pub trait Programs: Send + Sync {
     fn note_queued(&self, thread: u32);
     /// All changes so far are durable.
     fn note_durable(&self);
-    /// All changes so far are durable, except possibly the last `_latest` ones.
+    /// All changes so far are durable, except possibly the last `_latest` ones. By default this is ignored, so changes
+    /// count as not durable until the next [`Programs::note_durable`].
     fn note_durable_except(&self, _latest: usize) {}
     /// The queue was given up, so the changes that are not durable may be lost. `changed` are the inodes that these
     /// changes have modified. `borrowed` are all inodes that were delegated to this client: their attributes came from

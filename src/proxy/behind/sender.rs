@@ -38,8 +38,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long changes are gathered if nobody waits for them. Without changes, this is how often the node is asked for a
-/// recall.
+/// The sender's pause while it has work, such as a delegation. During the pause, changes that nobody waits for are
+/// gathered. If there are none afterwards, the sender asks its node for a recall. Also the pause before a repetition.
 const GATHER_TIME: Duration = Duration::from_millis(20);
 /// How often an idle sender checks whether its proxy still exists.
 const IDLE_TIME: Duration = Duration::from_secs(5);
@@ -157,8 +157,8 @@ impl WriteBehindClient {
     /// Make the front end, such as a mount's kernel, drop what the shadow has answered.
     ///
     /// The front end drops such an answer only when its inode is reported as changed. After the return, another client
-    /// can change the inode by a command that is reported only by the inode's name, such as an unlink. The answer would
-    /// then stay in use.
+    /// can change the inode, for example by an unlink, which lowers the link count. But the invalidation for an unlink
+    /// lists only the name, and not the inode. The front end would then keep using the shadow's outdated answer.
     fn invalidate_before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         if let Some(cache) = self.shared.cache.get() {
@@ -189,9 +189,8 @@ impl WriteBehindClient {
                 oldest_try = tries.next() => oldest_try,
                 () = self.request_filled.notified() => continue,
             };
-            let Some(final_answer) = oldest_try else { break };
-            // A try without a final answer has failed.
-            let Some(result) = final_answer else { break };
+            // `tries` is not empty, so the outer `Option` is `Some`. The inner one is `None` if the try has failed.
+            let Some(Some(result)) = oldest_try else { break };
             if let Some(oldest) = in_flight.pop_front() {
                 self.apply_answer(session, oldest, result);
             }
@@ -228,7 +227,7 @@ impl WriteBehindClient {
                 self.give_up(&mut holder, why);
             }
         }
-        // The cache has used no answers about what these changes touch. It may cache such answers again now.
+        // While these changes were queued, the cache could not answer for the objects that they touch. Lift that ban.
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(payload.touched);
         }
@@ -244,6 +243,8 @@ impl WriteBehindClient {
     /// Tell the front end which changes can no longer be lost.
     fn report_durable(&self, queue: &Queue) {
         let Some(programs) = self.programs.get() else { return };
+        // The unconfirmed changes are the latest ones. If they are all locks and closes, giving them up would count as
+        // no loss, so the front end may treat everything as durable.
         if queue.changes_files() {
             programs.note_durable_except(queue.changes);
         } else {
@@ -286,8 +287,11 @@ impl WriteBehindClient {
             self.shared.is_active.store(true, Relaxed);
             match flushed {
                 Ok(status) => Some(Ok(status)),
+                // Only these two refusals are final: after them, the queue cannot continue.
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
+                // A closed proxy no longer renews its session. So stop repeating, as if the session had ended.
                 Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),
+                // Any other failure may pass, such as the refusal of a request that has overtaken an earlier one.
                 Err(_) => None,
             }
         }

@@ -33,7 +33,7 @@ impl Client {
         loop {
             let answer = self.ask(request, deadline.min(Instant::now() + POLL_TIME)).await;
             match answer {
-                // Only this one request has timed out, so send the next.
+                // `NoMajority` is how a request times out. Only `POLL_TIME` is over, so send the next request.
                 Err(Failure::NoMajority) if Instant::now() < deadline => {}
                 Ok(Err(Gap::Gone { .. })) | Err(Failure::Refused(Refusal::Unsupported)) => {
                     return self.events_of_any(request, answer).await;
@@ -61,7 +61,8 @@ impl Client {
             match answer {
                 Ok((Ok(events), _)) => return Ok(Ok(events)),
                 Ok((Err(gap), _)) => {
-                    // Of two nodes that have dropped the events, report the one whose history reaches further back.
+                    // Of two nodes that have dropped the events, report the one whose history reaches further back. In
+                    // all other cases, the gap that has just arrived replaces `best`.
                     let best_reaches_as_far = matches!(
                         (gap, &best),
                         (Gap::Gone { oldest }, Ok(Err(Gap::Gone { oldest: known }))) if *known <= oldest

@@ -30,7 +30,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a node of an earlier release has refused the request.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
-/// Get a lease whenever `lease_wanted` is notified, and hold it. Runs until the cache is dropped.
+/// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
+/// is in this process, and so has no address at which to ask for a lease.
 pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
     loop {
         lease_wanted.notified().await;
@@ -53,15 +54,15 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
 async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
     // The next response is the first one of this lease.
     let mut is_new = true;
-    // The number of the last invalidation that the cache has applied, which the next request confirms; 0: none yet.
-    let mut dropped = 0;
+    // The cache has applied the invalidations up to this log index, which the next request confirms; 0: none yet.
+    let mut dropped_through = 0;
     let mut last_used = Instant::now();
     let mut invalidations_since_use = 0;
     // The last session for which `name_session` was called.
     let mut named_session = None;
     loop {
         let sent = Instant::now();
-        let renewal = match client.renew_lease(node, number, Some(dropped)).await {
+        let renewal = match client.renew_lease(node, number, Some(dropped_through)).await {
             Ok(renewal) => renewal,
             Err(TryError::Unsupported) => return UNSUPPORTED_FOR,
             Err(_) => return RETRY_AFTER,
@@ -81,15 +82,17 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
         if let Some(delay) = cache.delay.get() {
             delay().await;
         }
-        dropped = renewal.invalidation.through;
+        dropped_through = renewal.invalidation.through;
         is_new = false;
 
         // Give the lease back if the client is idle, or has moved to another node.
         let was_used = cache.take_is_used();
+        // `None` invalidates everything. A renewal with an empty list only extends the lease.
+        let invalidates_something = renewal.invalidation.objects.is_none_or(|objects| !objects.is_empty());
         if was_used {
             last_used = sent;
             invalidations_since_use = 0;
-        } else if renewal.invalidation.objects.is_none_or(|objects| !objects.is_empty()) {
+        } else if invalidates_something {
             invalidations_since_use += 1;
         }
         let idle_time = if invalidations_since_use < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
@@ -111,5 +114,6 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
 /// `request.first` on: the cache drops by itself what those commands touch. That only saves time, and nodes of earlier
 /// releases refuse the request. So nobody waits for the response.
 fn name_session(client: Client, node: SocketAddr, request: NameSession) {
+    // `IDLE_TIME` serves here only as a generous time limit for the request.
     tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + IDLE_TIME).await });
 }

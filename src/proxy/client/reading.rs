@@ -78,7 +78,7 @@ impl Client {
         let (leased, bytes) = self.ask_at(fill.node, request, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
-            // The file has changed while the node was reading it.
+            // The file has changed while the node was reading it. The caller's read without the lease tries again.
             Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
@@ -105,6 +105,7 @@ impl Client {
         let head = answer.ok().filter(|head| head.version >= version)?;
         cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
         let part = part_of(&bytes, fetched, range);
+        // Unlike in `fetch`, a part that ends with the file is not enough, because the size in `head` may be outdated.
         (part.len() == range.length as usize).then_some((head, part))
     }
 

@@ -19,7 +19,7 @@ pub(crate) struct OpenInodes {
     /// The number of uses of each inode.
     counts: BTreeMap<Ino, u32>,
     /// The orphans that the cluster has asked about, but that are still in use. The front end fetches them with
-    /// [`OpenInodes::take_used_orphans`], and releases those that it can do without.
+    /// [`OpenInodes::take_used_orphans`], and ends its uses of those that no program has open.
     used_orphans: BTreeSet<Ino>,
     /// The orphans that were reported as unused.
     reported: BTreeSet<Ino>,

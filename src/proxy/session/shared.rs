@@ -34,6 +34,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// The bytes that each command in flight counts for, in addition to its body.
 const COMMAND_BYTES: usize = 1024;
 
+// Several commands with the largest body must fit in flight together.
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
 
 /// What the clones of a proxy and its background tasks share.
@@ -90,7 +91,8 @@ impl ProxyParts {
             let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
             let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::Backlog) };
 
-            // If the session turns out to have ended, submit the command once more, in a new session.
+            // If the session turns out to have ended, submit the command once more, in a new session. If that one has
+            // ended too, fail with `NoMajority`, which tells the caller that nothing was changed.
             let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
             match in_session().await? {
                 Some(reply) => Ok(reply),
@@ -127,6 +129,7 @@ impl ProxyParts {
         if !matches!(command, Command::KeepAlive { .. }) {
             self.is_active.store(true, Relaxed);
         }
+        // A success proves that the session was alive at some moment after `sent`, but not that it still is.
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
@@ -143,6 +146,8 @@ impl ProxyParts {
         if matches!(result, Err(Failure::Refused(Refusal::NoSpace))) {
             self.has_met_full_disks.store(true, Relaxed);
         }
+        // The sequence number is settled by the result alone. Unlike for the cache above, a reply suffices here even if
+        // an earlier try got no response.
         let is_outcome_known = !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)));
         if is_outcome_known {
             sequence.settle();

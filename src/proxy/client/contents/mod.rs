@@ -56,6 +56,7 @@ impl Cache {
         }
         let cached = self.entry_despite_own_writes(&lease, &Key::Head(range.ino))?;
         let Value::Head(head) = cached.value else { return None };
+        // The result for a range beyond the known end depends on the size, which an own write may have changed.
         if range.end() > head.size || lease.changes.is_written(range, cached.requested_at) {
             return None;
         }
@@ -63,7 +64,8 @@ impl Cache {
         Some(Baseline { fill, version: head.version, dependencies: cached.dependencies.clone() })
     }
 
-    /// Whether the byte of a file at this offset is cached in a piece.
+    /// Whether the byte of a file at this offset is cached in a piece. This does not check that the lease is valid, so
+    /// it serves only to decide what to read ahead.
     pub(crate) fn has_byte(&self, ino: Ino, offset: u64, needs: Needs) -> bool {
         self.read_first_piece(&self.lease.read(), FileRange { ino, offset, length: 1 }, needs).is_some()
     }
@@ -108,8 +110,11 @@ impl Cache {
 
         // Any own write may change the `Head`. So no write at all is allowed if the caller needs the `Head`, or if the
         // read is cut short by the end of the file, and so depends on the size. Otherwise only writes to `part` matter.
-        let finds_end = range.end() > head.size && start + bytes.len() as u64 >= head.size;
-        let is_valid = if needs == Needs::BytesAndHead || finds_end {
+        let range_passes_end_of_file = range.end() > head.size;
+        // If the cached bytes stop before the end of the file, `part` is cut short by the end of its piece instead.
+        let bytes_reach_end_of_file = start + bytes.len() as u64 >= head.size;
+        let depends_on_size = range_passes_end_of_file && bytes_reach_end_of_file;
+        let is_valid = if needs == Needs::BytesAndHead || depends_on_size {
             lease.is_current(&cached)
         } else {
             !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, cached.requested_at)
@@ -147,7 +152,7 @@ impl Cache {
         if matches!(last_miss, Some(Value::Miss { end, .. }) if *end == range.offset) {
             return true;
         }
-        // The piece is cached, and lacks only what this client has written since.
+        // The piece is cached, and lacks only what this client has written since. Fetching it again would gain little.
         if has_piece(piece) {
             return false;
         }
@@ -179,7 +184,8 @@ impl Cache {
             keep(Key::Head(range.ino), Value::Head(head));
         }
 
-        // A range that does not consist of whole pieces is cached as it is, if the response is complete.
+        // A range that does not consist of whole pieces is cached as it is, if the response is complete. That includes
+        // an empty range, which `whole_pieces` leaves unchanged at the border of a piece.
         if range.length == 0 || range != whole_pieces(range) {
             if bytes.len() == range.bytes_in(head) {
                 keep(Key::Range(range), copy(bytes));
