@@ -38,7 +38,7 @@ const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX *
 pub const OPEN_FILES_MAX: usize = 4096;
 /// The most mounts whose reports of open files a node collects.
 pub const REPORTING_MOUNTS_MAX: usize = 64;
-/// The most inodes in the filter of a [`GetUsersOfDeleted`].
+/// The most inodes in `place.within` of a [`GetUsersOfDeleted`].
 const FILTER_INODES_MAX: usize = 8;
 /// The most bytes that an encoded inode number takes.
 const ENCODED_INO_BYTES_MAX: usize = 9;
@@ -201,13 +201,15 @@ requests! {
     /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
     /// A `Submit` with `heard`, the newest cluster time that the client knows. If that time is too old, the caller may
-    /// have given up: the command is *late*, and is not proposed.
+    /// have given up: the command is *late*, and is not proposed. Like each wrapper, this gets the response of the
+    /// request in it.
     TimelySubmit { submit: Submit, heard: ClusterTime };
     /// A `Propose` with the time of a `TimelySubmit`.
     TimelyPropose { propose: Propose, heard: ClusterTime };
     /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
     /// order. The body of the message is the concatenation of their bodies. The response describes the client's
     /// delegation. If `entries` is empty, the node does not ask the leader, but responds from its own state.
+    /// `first_outstanding` is as in [`fs::Request`]: the lowest sequence number for which the client awaits a reply.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
     /// A query or a read from the session `holder`, which has a delegation. A read of a delegated inode normally makes
@@ -215,7 +217,8 @@ requests! {
     HolderRead { holder: SessionId, read: Read };
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
-    /// Get the labels of the mounts that may still use deleted files. `place` selects the files by where they were.
+    /// Get the labels of the mounts that may still use deleted files. `place` selects the files by where in the tree
+    /// they had their last names.
     GetUsersOfDeleted { place: fs::DeletedFilesFilter, wait_ms: u32 } -> Labels(Vec<String>);
     /// Ask the mounts that use this node which files are open. Takes two seconds.
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
@@ -313,6 +316,7 @@ impl Request {
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
+            // `GetUsersOfDeleted` returns at most `ACTIVE_CLIENTS_MAX` labels, so the same bound covers its response.
             Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
             Request::AwaitLocks(wait) => usize::from(wait.count_max) * size_of::<fs::LockWait>(),
             Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * OPEN_FILES_BYTES_MAX,

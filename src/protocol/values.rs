@@ -86,7 +86,7 @@ pub struct LeasedAnswer {
     pub answer: Result<Answer, Refusal>,
     /// The client may cache the answer until one of these objects is touched. `None`: the answer must not be cached.
     pub dependencies: Option<Vec<Object>>,
-    /// The inodes in the answer that have no extended attributes. The client need not ask for their attributes.
+    /// The inodes in the answer that have no extended attributes, so that the client need not send queries for any.
     pub without_xattrs: Vec<Ino>,
 }
 
