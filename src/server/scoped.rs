@@ -189,6 +189,8 @@ impl ScopedClient<'_> {
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a scoped certificate keep no answers");
             }
+            // The first five are allowed above if the client sees the whole tree. An ordinary `TimelySubmit` or
+            // `HolderRead` does not get here: it was unwrapped before this `match`.
             Request::GetHash(_)
             | Request::GetMetrics(_)
             | Request::GetMembers(_)
@@ -245,13 +247,14 @@ impl ScopedClient<'_> {
     /// Remember that the client has seen or written this version of a file.
     fn remember(&self, Attributes { ino, nlink, version, .. }: &Attributes) {
         // A client that has seen a file as deleted may also see all later versions, because only those who have the
-        // file open can still change it. So such a file is remembered with the highest possible version.
+        // file open can still change it. So such a file is remembered with the highest possible version, for which
+        // `has_used` is always true.
         const DELETED: LogIndex = LogIndex(u64::MAX);
         let key = (self.certificate, *ino);
         let seen = if *nlink == 0 { DELETED } else { *version };
 
         // Replies may come in another order than the changes were made, so an older version must not replace a later
-        // one. `DELETED` is no real version, and may be replaced.
+        // one. But `DELETED` is no real version: if a reply shows the file with a name, that reply's version counts.
         let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
         if !knows_later_version {
             self.scoped.used.insert(key, seen);
@@ -269,8 +272,8 @@ impl ScopedClient<'_> {
         };
         // The delegations that must end before the query can be answered.
         let blockers = |state: &State| {
-            // Without delegations, only the test of a lock may have to wait: for a silent mount that holds the lock,
-            // and whose session is extended until somebody needs that lock.
+            // Without delegations, only the test of a lock may have to wait. The lock may belong to a silent mount,
+            // which keeps it only while nobody needs it. That mount then counts as a blocker too.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
@@ -281,7 +284,8 @@ impl ScopedClient<'_> {
         };
 
         let answer = self.scoped.server.with_state(freshness, until, blockers, evaluate).await?;
-        // Remember a file of the live tree, in case it is deleted while the client has it open.
+        // Remember the file, in case it is deleted while the client has it open. A file in a snapshot needs no record,
+        // because a snapshot shows no orphans.
         if let Ok(Answer::Attributes(attributes)) = &answer
             && attributes.ino.snapshot().is_none()
         {
@@ -303,8 +307,9 @@ impl ScopedClient<'_> {
         // This query succeeds only for a file within the directory.
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
-            // The client knows its own directory by the root's number. To the ordinary server, that number would mean
-            // the root of the whole tree, so the read is not passed on.
+            // The client knows its own directory by the root's number, also in a snapshot (`live` strips the snapshot
+            // from the number). To the ordinary server, that number would mean the root of the whole tree, so the read
+            // is not passed on.
             Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
                 return refused(Ok(Err(Refusal::IsDirectory)));
             }
@@ -392,7 +397,7 @@ impl ScopedClient<'_> {
             },
         };
         Ok(match server.submit(fs::Request { command, ..request }, body, client_time, until).await? {
-            Ok(Reply::Attributes(attributes)) => Ok(Reply::Attributes(self.shown(attributes, until).await)),
+            Ok(Reply::Attributes(attributes)) => Ok(Reply::Attributes(self.show_to_client(attributes, until).await)),
             outcome => outcome,
         })
     }
@@ -415,8 +420,9 @@ impl ScopedClient<'_> {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
                 // The client may delete a file that it has created, before any query has shown the file to this node.
-                // So each created file is remembered now, with the version 0. That version gives access to an orphan
-                // only if the orphan was deleted within the client's directory.
+                // So each created file is remembered now. Its version is not known yet, and is recorded as 0. That
+                // suffices for an orphan whose last name was within the client's directory, because `Subtree` then asks
+                // only whether the client has used the file. It does not suffice for a file that was moved out first.
                 QueuedStep::Changes(changes) => {
                     for ino in changes.iter().filter_map(|change| change.made) {
                         self.scoped.used.insert((self.certificate, ino), LogIndex(0));
@@ -453,8 +459,9 @@ impl ScopedClient<'_> {
         self.scoped.server.with_state(Freshness::Linearizable, until, blockers, check_and_translate).await
     }
 
-    /// The attributes of a reply, as the client may see them. For example, only the links within its directory count.
-    async fn shown(&self, attributes: Attributes, until: Instant) -> Attributes {
+    /// Remember the file of a reply, and return its attributes as the client may see them. For example, only the links
+    /// within the client's directory count. If this node's state lacks that directory, the attributes stay as they are.
+    async fn show_to_client(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
         let replica = &self.scoped.server.inner.replica;
         // To count the links of a file with several names, this node must know these names. The reply comes from the
