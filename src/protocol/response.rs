@@ -88,11 +88,12 @@ pub enum Submitted {
 }
 
 impl Response {
-    /// Encode this response, in its compatible form if it has one.
+    /// Encode this response. If it has a compatible form, that form is sent, and the body of the form replaces `body`.
     ///
-    /// If the response cannot be encoded, the message tells the client that its request is refused, and why. If the
-    /// response is too large, the client gets `Failure::Damaged`. Clients do not retry after that failure, and a retry
-    /// would be useless, because the response would be too large at every node.
+    /// If the response cannot be encoded, the message tells the client that its request is refused, and why.
+    ///
+    /// If the encoded response is too large for a header, the client gets `Failure::Damaged`, because clients do not
+    /// retry after that failure. A retry would be useless: the response would be too large at every node.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
             Some((older, body_of_form)) => older.encode(body_of_form),
@@ -137,6 +138,8 @@ impl Response {
             Response::Failed(Failure::Borrowed) => TryError::Borrowed,
             Response::Failed(Failure::Stopped(why)) => TryError::Stopped { why },
             Response::Failed(Failure::Damaged(why)) => TryError::Unreadable { why },
+            // A refusal by the state machine travels inside the expected variant. A node sends `Failed` with a refusal
+            // only if the client's certificate does not allow the request.
             Response::Failed(Failure::Refused(_)) => TryError::Denied,
             Response::Failed(Failure::Unknown) | Response::Unknown => TryError::Unknown,
             other => TryError::Unreadable { why: format!("unexpected response type: {other:?}") },
@@ -157,6 +160,8 @@ impl From<TryError> for Response {
                 Response::Failed(Failure::NoMajority)
             }
             TryError::Borrowed => Response::Failed(Failure::Borrowed),
+            // No response stands for `Unsupported`, which a sender concludes when its whole message is refused.
+            // `Unknown` is always safe to send, because it promises nothing.
             TryError::Unknown | TryError::Unsupported => Response::Unknown,
             TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),
             TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),

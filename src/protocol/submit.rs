@@ -31,6 +31,7 @@ pub struct Executed {
 // response now converts it to the form that all releases understand, and decoding restores it.
 #[doc(hidden)]
 impl Executed {
+    /// The outcome in the form that all releases understand, and the body from which the exact refusal is restored.
     pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
         let executed = Executed { outcome, uncertain: false };
         let response = Submit::to_response(Ok(executed.clone()));
@@ -38,6 +39,7 @@ impl Executed {
         (Submit::from_response(older.into_owned()).unwrap_or(executed), body)
     }
 
+    /// The inverse of `for_all_releases`.
     pub fn with_exact_refusal(self, body: &Bytes) -> Executed {
         let response = Submit::to_response(Ok(self.clone())).restored_from(body);
         Submit::from_response(response).unwrap_or(self)
@@ -50,7 +52,8 @@ impl Call for Submit {
     fn from_response(response: Response) -> Result<Executed, TryError> {
         match response {
             Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
-            // The response does not say why the command was not proposed. Any node may be tried next.
+            // The response does not say why the command was not proposed. `NotLeader` is used whatever the cause was,
+            // because that error makes the client try again, and does not make it leave the node at once.
             Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
             Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
             Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
@@ -66,6 +69,7 @@ impl Call for Submit {
             }
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
             Err(TryError::Borrowed) => Submitted::Borrowed,
+            // `Submitted` has no variants for the last three errors. `Unknown` is safe, because it promises nothing.
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
                 Submitted::Unknown
             }
