@@ -53,7 +53,7 @@ enum NextStep {
     Done(Result<Reply, Refusal>),
     /// Find out which inode has this name, so that a grant can ask for it.
     LookUp(Location),
-    /// List the directories that the program will reach next, so that the same grant can ask for their inodes.
+    /// List the directories that the program will reach next, so that this command's grant can include their inodes.
     LookAhead(Forecast),
     /// Send the command synchronously, for this reason.
     Synchronous(Reason),
@@ -88,7 +88,8 @@ impl WriteBehindClient {
         let command = call.command;
         check_body(command, call.body)?;
         if matches!(command, Command::Closed { .. }) {
-            // This command tells watchers that a file was closed. They must get the file's queued changes first.
+            // This command tells watchers that files were closed, and the watchers must get the files' queued changes
+            // first. Only `queue_close` queues this command. Here it is synchronous.
             self.wait_all_confirmed(deadline).await?;
             return Ok(None);
         }
@@ -120,6 +121,7 @@ impl WriteBehindClient {
             };
             match self.wait_for(deadline, next_step).await? {
                 NextStep::CheckCaller => lost_at_check = self.check_caller().await?,
+                // The lock is taken, and the caller wants to wait for it. So the original command goes to the cluster.
                 NextStep::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
                 NextStep::Done(outcome) => return Ok(Some(outcome?)),
                 NextStep::Synchronous(reason) => break reason,
@@ -138,7 +140,8 @@ impl WriteBehindClient {
         };
 
         self.prepare_synchronous(command, reason, deadline).await?;
-        // That wait also ends if the earlier changes are lost. The caller may be affected by that loss.
+        // `prepare_synchronous` also returns if the earlier changes were lost instead of confirmed. That loss may
+        // affect the calling program.
         if must_check_caller && self.holder.lock().lost_changes != lost_at_check {
             self.check_caller().await?;
         }
@@ -149,18 +152,19 @@ impl WriteBehindClient {
     /// next, and put their inodes into [`Holder::predicted`], so that the next grant includes them. The program later
     /// finds these listings in the cache. This stops at a directory that other clients use.
     async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
-        let Forecast { entered, mut trees, inodes_max } = forecast;
+        // The program will change the directories that it has entered, and everything in the trees ahead of it.
+        let Forecast { entered, trees: mut trees_ahead, inodes_max } = forecast;
         let mut predicted = entered;
         for _ in 0..LISTINGS_AHEAD_MAX {
-            let Some(directory) = trees.pop() else { break };
+            let Some(directory) = trees_ahead.pop() else { break };
             let listing = prefetch(ask::read_directory(directory, 0, ask::PAGE_ENTRIES).query).await;
             let Some(Answer::Directory { entries, .. }) = listing else { break };
 
-            // `trees` is a stack. So the reverse order visits the first subdirectory next, as the program will.
+            // `trees_ahead` is a stack. So the reverse order visits the first subdirectory next, as the program will.
             let mut inodes = vec![directory];
             for DirectoryEntry { attributes, .. } in entries.iter().rev() {
                 match attributes.kind {
-                    FileKind::Directory => trees.push(attributes.ino),
+                    FileKind::Directory => trees_ahead.push(attributes.ino),
                     _ => inodes.push(attributes.ino),
                 }
             }
@@ -206,9 +210,10 @@ impl WriteBehindClient {
                 return Some(NextStep::Synchronous(Reason::Mapped));
             }
             Plan::Ready { file } => {
-                // These three records serve only to predict which grants will pay.
+                // These three records serve only to predict which grants will save time.
                 let now = Instant::now();
-                holder.policy.note_change(None, now);
+                let why_synchronous = None;
+                holder.policy.note_change(why_synchronous, now);
                 for ino in shadow.uses(command) {
                     holder.walk.note_changed(ino, now);
                     holder.policy.bursts.note_used(ino, now);
@@ -223,7 +228,13 @@ impl WriteBehindClient {
         // is still unknown, then another client has changed the name before the grant, and the lookup is stale. The
         // same holds for a lookup that found nothing, once its directory is borrowed. Forget such lookups.
         let found = &mut preparation.found;
-        found.retain(|(at, ino)| !shadow.holds(ino.unwrap_or(at.parent)));
+        found.retain(|(at, ino)| {
+            let is_stale = match ino {
+                Some(ino) => shadow.holds(*ino),
+                None => shadow.holds(at.parent),
+            };
+            !is_stale
+        });
         inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
 
         // Ask the policy first, so that no lookup is made for a grant that the policy would reject.
@@ -269,9 +280,11 @@ impl WriteBehindClient {
             cache.invalidate_shadow_answers(Some(used));
         }
 
-        // The front end must know which programs a loss of the queue would affect.
+        // The front end must know which programs a loss of the queue would affect. A command counts if it outdates
+        // cached answers, or may give a file a new version. Locks and closes do neither.
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {
+            // 0 stands for a command for which no thread waits.
             programs.note_queued(caller::thread().unwrap_or(0));
         }
 
@@ -280,6 +293,7 @@ impl WriteBehindClient {
         holder.queue.push_change(change, body.clone(), altered, touched);
         let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
         if has_full_request {
+            // The sender either pauses, or waits for its requests in flight. Each wait has its own notification.
             self.wake_sender.notify_one();
             self.request_filled.notify_one();
         }
@@ -320,6 +334,7 @@ impl WriteBehindClient {
         let close = Command::Closed { inodes: vec![ino] };
         let body = Bytes::new();
         let call = CommandCall { within: None, credentials: Credentials::default(), command: &close, body: &body };
+        // The shadow does not refuse the close of one file, so any outcome means that the report is queued.
         let outcome = self.execute(&mut holder, call, None);
         outcome.is_some()
     }

@@ -53,6 +53,7 @@ impl WriteBehindClient {
                 "up to {changes} changes are lost, the last ones that programs have made, because {why}; restart those \
                  programs, and repeat their work. `keelfs status` names the files"
             );
+            // The attributes of all borrowed inodes came from the shadow, and may now go back to older values.
             let borrowed = holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
             if let Some(programs) = self.programs.get() {
                 programs.note_lost(&changed, &borrowed);
@@ -67,7 +68,8 @@ impl WriteBehindClient {
             cache.invalidate_shadow_answers(None);
         }
 
-        // A proxy that is closing opens no new session, and so cannot report.
+        // Report even a count of 0. The cluster records a possible loss when a session ends with a delegation, and a
+        // report of 0 removes that record. A proxy that is closing opens no new session, and so cannot report.
         if !holder.is_closing {
             let session = self.shared.client.holder_session();
             tokio::spawn(report(Arc::downgrade(&self.shared), session, changes as u32));
@@ -75,13 +77,15 @@ impl WriteBehindClient {
     }
 }
 
-/// Tell the cluster how many changes this session has lost. This is retried as long as the proxy exists.
+/// Tell the cluster how many changes were lost by `session`, which had the delegation. The report itself is sent in the
+/// proxy's current session, and is retried after a timeout as long as the proxy exists.
 async fn report(proxy: Weak<ProxyParts>, session: SessionId, changes: u32) {
     while let Some(shared) = proxy.upgrade() {
         let deadline = Instant::now() + REPORT_TIME;
         let command = Command::ReportLoss { session, changes };
         match shared.submit(None, Credentials::default(), command, Bytes::new(), deadline).await {
             Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) => {
+                // If the try has failed early, wait for its deadline, so that there is one try per `REPORT_TIME`.
                 tokio::time::sleep_until(deadline.into()).await
             }
             _ => return,

@@ -24,17 +24,20 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// A client borrows only after so many changes in a row that could have been queued. Each of them has taken a round of
-/// replication. So grants that turn out to be useless add at most a fifth to the client's rounds.
+/// replication, and the grant takes one more. So a grant that turns out to be useless is only one of five rounds.
 const STREAK: u32 = 4;
 /// The credit that each change earns. So a client with twenty changes a second, or fewer, never becomes busy.
 const CHANGE_CREDIT: Duration = Duration::from_millis(50);
 /// The credit that a sync after a change costs. A sync waits as a synchronous change would, so a program that syncs
-/// every change gains nothing from a grant. A program that syncs every second change does.
+/// every change gains nothing from a grant. A program that syncs every second change does gain. So the cost is more
+/// than the credit of one change, and less than that of two.
 const SYNC_COST: Duration = Duration::from_millis(70);
 /// With this credit a client is busy.
 const BUSY_CREDIT: Duration = Duration::from_millis(160);
-/// A client is idle when it has not been busy for this time. It is also the highest credit.
+/// A client is idle when it has not been busy for this time.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
+/// The highest credit. So a pause of `IDLE_TIME` uses up any credit.
+const CREDIT_MAX: Duration = IDLE_TIME;
 /// The length of an inode's first pause. A pause that begins within `PAUSE_MAX` after the previous one has ended is
 /// twice as long as that one, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -148,7 +151,7 @@ impl Policy {
             self.bursts.spoil(now);
         }
 
-        self.credit = IDLE_TIME.min(self.credit.saturating_sub(gap) + CHANGE_CREDIT);
+        self.credit = CREDIT_MAX.min(self.credit.saturating_sub(gap) + CHANGE_CREDIT);
         self.has_changed_since_sync = true;
         self.last_active = Some(now);
         if self.credit >= BUSY_CREDIT {
@@ -165,8 +168,8 @@ impl Policy {
         self.has_changed_since_sync = false;
     }
 
-    /// Note that a call has just waited for the cluster for this time. That was no pause of its program, and so must
-    /// not use up credit.
+    /// Note that a call has just waited for the cluster for this time. The program has not paused by its own choice, so
+    /// the wait must not use up credit.
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
         self.bursts.note_waited(time, now);
         let move_forward = |last: Instant| now.min(last + time);
@@ -180,6 +183,7 @@ impl Policy {
         if was_recalled && let Some(suspension) = &mut self.suspension {
             suspension.start = now;
         }
+        // The changes under the ended delegation do not count towards the next grant.
         self.streak = 0;
     }
 
@@ -203,8 +207,8 @@ impl Policy {
         Ok(())
     }
 
-    /// An idle client borrows only for a burst that is expected to save time. The first inode begins a burst unless one
-    /// is running, and all inodes count as used by that burst.
+    /// A client that is idle, or whose streak is too short, borrows only for a burst that is expected to save time. The
+    /// first inode begins a burst unless one is running, and all inodes count as used by that burst.
     fn may_ask_while_idle(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
         for ino in inodes {
             self.bursts.begin(*ino, now);
@@ -219,6 +223,7 @@ impl Policy {
 
     /// Do not borrow this inode for a while, because another client uses it. Returns the length of the pause.
     pub fn pause(&mut self, ino: Ino, now: Instant) -> Duration {
+        // Bound the memory. Forgetting all pauses costs only speed: the client may borrow an inode too early.
         if self.pauses.len() >= PAUSES_MAX {
             self.pauses.clear();
         }
@@ -230,7 +235,8 @@ impl Policy {
         length
     }
 
-    /// Note a recall, and suspend borrowing. `is_above`: the other client needs a directory above the borrowed inodes.
+    /// Note a recall, and suspend borrowing. `is_above` matters only for [`Cause::Inode`], and says that this inode is
+    /// a directory above the borrowed inodes.
     pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
         self.bursts.spoil(now);
         let (length, reason) = match cause {
@@ -251,6 +257,7 @@ impl Policy {
     /// Remember a page of a listing, for [`Policy::listed_with`].
     pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
+        // One grant asks for at most `QUEUED_ITEMS_MAX` inodes, so no more files are remembered.
         let inodes = files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect();
         self.pages.push_front(ListedPage { listed: now, inodes });
         self.pages.truncate(PAGES_MAX);

@@ -26,9 +26,9 @@ enum Source {
     /// The shadow, with this answer.
     Shadow(Result<Answer, Refusal>),
     Cluster {
-        /// For a lookup in a borrowed directory: the id of the delegation. It tells later whether the directory has
-        /// stayed borrowed during the lookup.
-        parent_held_in: Option<LogIndex>,
+        /// For a lookup in a borrowed directory: the id of the delegation that holds the directory. A comparison after
+        /// the lookup tells whether the directory has stayed borrowed.
+        parent_delegation: Option<LogIndex>,
     },
 }
 
@@ -89,7 +89,7 @@ impl WriteBehindClient {
     ) -> Result<Answer, Failure> {
         let delegation_before = match self.wait_for(deadline, |holder| source(holder, query)).await? {
             Source::Shadow(answer) => return Ok(answer?),
-            Source::Cluster { parent_held_in } => parent_held_in,
+            Source::Cluster { parent_delegation } => parent_delegation,
         };
 
         let entry = entry_needed_by(&self.holder.lock(), query);
@@ -114,6 +114,7 @@ impl WriteBehindClient {
         // the creation of its file is still queued. And a read that takes several responses must get them all from one
         // version, so it would begin again whenever the cluster applies a queued change of the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
+        // The entries of the queue are numbered from 1, and 0 means that there is none.
         let has_queued_changes = queue.last_entry_changing(range.ino) > 0;
         has_usual_length && has_queued_changes && !queue.alters(range)
     }
@@ -146,7 +147,7 @@ fn source(holder: &Holder, query: &Query) -> Option<Source> {
     {
         return if delegation.is_usable() { Some(Source::Shadow(answer)) } else { None };
     }
-    Some(Source::Cluster { parent_held_in: delegation_of_parent(holder, query) })
+    Some(Source::Cluster { parent_delegation: delegation_of_parent(holder, query) })
 }
 
 /// For a lookup: the id of the usable delegation that holds its directory, if any.
@@ -163,7 +164,9 @@ fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
             holder.queue.last_entry_changing(*ino)
         }
         // For a borrowed inode, the shadow answers all of the following queries. So the inode here is not borrowed, and
-        // has no queued changes. The exception is a virtual attribute, which only the cluster computes.
+        // has no queued changes. There are two exceptions. A lookup in a borrowed directory can get here, but need not
+        // wait either, because the shadow knows each name that a queued change has created or removed. And a virtual
+        // attribute, which only the cluster computes, waits for all changes (see the last arm).
         Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
         Query::Lookup { .. }
         | Query::Attributes { .. }
@@ -180,9 +183,9 @@ fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
 /// Remember two things from an answer of the cluster: the file times that the program has now seen, and that a name
 /// in a borrowed directory does not exist.
 ///
-/// The second is certain only if the directory was borrowed during the whole lookup, because otherwise another client
-/// may have created the name meanwhile. `is_same_delegation` says that the directory's delegation has not changed since
-/// the lookup began.
+/// The name is certain not to exist only if the directory was borrowed during the whole lookup, because otherwise
+/// another client may have created the name meanwhile. `is_same_delegation` says that the directory's delegation has
+/// not changed since the lookup began. It is also true if the directory was not borrowed then, and still is not.
 fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_delegation: bool) {
     match (query, answer) {
         (_, Ok(Answer::Attributes(found))) => holder.note_seen(found),

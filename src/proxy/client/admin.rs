@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 impl Client {
-    /// The status of the first node that answers.
+    /// The status of the node in use.
     pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
         Ok(*self.ask(|_| GetStatus {}, deadline).await?)
     }
@@ -23,6 +23,7 @@ impl Client {
     /// The status of the node at this address. `Err` says why it cannot be asked.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, NetError> {
         let refused = |why: String| NetError::Refused { address, why };
+        // This bypasses `try_at`, whose `TryError` would not say why the connection has failed.
         let request = Request::from(GetStatus {}).message(Bytes::new()).map_err(|e| refused(e.to_string()))?;
         let to = Destination { address, node: None, lane: ConnectionKind::Small };
         let (response, _) = self.inner.links.call(to, request, deadline).await?;
@@ -86,7 +87,7 @@ impl Client {
         self.ask(|_| GetActivity {}, deadline).await
     }
 
-    /// The labels of the mounts that may still use files which were deleted in this part of the tree. Refused for
+    /// The labels of the mounts that may still use files which were deleted in `place`, a part of the tree. Refused for
     /// scoped certificates.
     pub async fn users_of_deleted(
         &self,
@@ -117,7 +118,8 @@ impl Client {
         typed(answer).ok()
     }
 
-    /// Ask one member, once. The node of this process answers through memory.
+    /// Ask the member at `address`, once. `node` serves only to recognize the node of this process, which answers
+    /// through memory.
     async fn ask_member<C: Call>(
         &self,
         node: NodeId,
@@ -133,8 +135,8 @@ impl Client {
         Some(response)
     }
 
-    /// The hash that the state had right after this log entry. The first node that answers waits until it has applied
-    /// the entry. `None`: the entry was not applied in time, or the node no longer knows that hash.
+    /// The hash that the state had right after this log entry. The node in use waits until it has applied the entry.
+    /// `None`: the entry was not applied in time, or the node no longer knows that hash.
     pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
         self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
     }
@@ -172,6 +174,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<Result<MemberChanged, String>, Failure> {
         let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
+        // Unlike a command, this request has no sequence number by which the leader could recognize a repetition.
         Ok(self.call(None, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
     }
 }

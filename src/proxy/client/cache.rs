@@ -168,6 +168,7 @@ impl Weighter<Key, Arc<Cached>> for Weight {
         let bytes = match &cached.value {
             Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Bytes(_, bytes) => bytes.len(),
             Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
+            // A snapshot counts as two entries of a listing. It has the attributes of a directory, and up to two names.
             Value::Answer(Ok(Answer::Snapshots(all))) => all.len() * 2 * ENTRY_BYTES,
             Value::Answer(_) | Value::Miss { .. } | Value::Head(_) => 0,
         };
@@ -192,7 +193,8 @@ impl OwnChange<'_> {
     pub(crate) fn settle(mut self) {
         if !self.touches.is_empty() {
             // Tell the front end a second time. Since the change began, the front end may have got new answers about
-            // these objects from the shadow, and those answers lack the change.
+            // these objects from the shadow, and those answers lack the change. The lease is locked for writing in
+            // order to wait for each `CacheGuard`, under which such an answer may be on its way to the kernel.
             self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
         self.is_settled = true;
@@ -253,6 +255,7 @@ impl Drop for Cache {
 
 impl Cache {
     pub(crate) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
+        // The estimate of the number of values assumes that an average value is twice as large as the smallest.
         let options = OptionsBuilder::new()
             .weight_capacity(bytes_max)
             .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
@@ -287,6 +290,8 @@ impl Cache {
         // The lease ends early here, in case this machine's clock runs slower than the node's.
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
+        // Only the lease in which an own change had an unknown outcome is abandoned. A new lease begins without that
+        // mark, and outdates all earlier answers (see below).
         if is_new {
             lease.is_abandoned = false;
         }
@@ -324,6 +329,7 @@ impl Cache {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         let following = (request.session, Sequence(request.sequence.0 + 1));
+        // Concurrent commands can get here in any order. A later session has a higher id, so the greater pair is newer.
         lease.next_sequence = lease.next_sequence.max(Some(following));
         self.report_own_change(&lease, &touches);
         lease.changes.begin(&touches);
@@ -368,8 +374,8 @@ impl Cache {
         (self.on_drop)(objects);
     }
 
-    /// The client's newest session, and the first sequence number that it has not used yet. The node is told to send no
-    /// invalidations for the commands from that number on.
+    /// The client's newest session, and the first sequence number that it has not used yet. The client tells the node
+    /// to send no invalidations for the commands from that number on, because [`Cache::begin_change`] covers them.
     pub(super) fn next_sequence(&self) -> Option<(SessionId, Sequence)> {
         self.lease.read().next_sequence
     }
@@ -455,6 +461,7 @@ impl Cache {
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
             (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
+                // `keep_attributes` also caches the answer to `query` itself, so the insertion below is not needed.
                 return self.keep_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
@@ -493,7 +500,8 @@ impl Cache {
         let found = cached(Answer::Attributes(attributes));
         self.entries.insert(Key::Answer(Query::Attributes { ino }), found.clone());
         self.entries.insert(Key::Answer(query), found);
-        // The list is in the order of the answer, so the search is linear. It is short unless the answer is a listing.
+        // `without_xattrs` is not sorted by inode number, so the search is linear. That list is short unless the answer
+        // is a listing.
         if without_xattrs.contains(&ino) {
             self.entries.insert(Key::Answer(Query::ListXattrs { ino }), cached(Answer::Bytes(Bytes::new())));
         }

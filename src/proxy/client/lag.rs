@@ -52,7 +52,8 @@ impl Client {
                 // The test is a task of its own, so that later reads benefit from it even if this read ends first.
                 tokio::spawn(self.clone().leave_if_behind(target.clone()));
             }
-            // Wait for a substitute. This read may already be going to that node, and then keeps waiting.
+            // Wait for a substitute. The read keeps waiting if it already goes to the substitute, or if the value has
+            // changed to `None` because a detour was ended.
             let has_changed = timeout(TEST_INTERVAL, substitutes.changed()).await.is_ok();
             if has_changed
                 && let Some(substitute) = *substitutes.borrow()
@@ -90,7 +91,8 @@ impl Client {
     /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
     async fn leave_if_behind(self, node: Route) {
         let until = Instant::now() + TEST_TIME;
-        // Both futures must return `Ok` for a change of the node. The first `Err` cancels the other future, so the
+        // `try_join` succeeds only if both futures return `Ok`. So `Ok` here means "in favor of a change of the node",
+        // and `node_fails` returns `Err` if `node` is up to date. The first `Err` cancels the other future, so the
         // other nodes are not asked at all if `node` passes within `SLOW_TIME`.
         let node_fails = async { if self.is_up_to_date(&node, until).await { Err(()) } else { Ok(()) } };
         let other_passes = async {
@@ -108,7 +110,7 @@ impl Client {
         self.inner.is_testing_lag.store(false, SeqCst);
     }
 
-    /// Test all nodes at the same time, and return the first that passes.
+    /// Test all nodes at the same time, including the node in use, and return the first that passes.
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
         let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();
@@ -134,8 +136,8 @@ impl Client {
         let answer = match *node {
             Route::Local(_) => self.try_at(node, query, &Bytes::new(), until).await,
             Route::Remote(address) => {
-                // Use the connection for lease renewals, which carries no contents of files. On a slow link, those
-                // would delay the answer.
+                // Use the connection for lease renewals, which carries no contents of files. On a slow link, such
+                // contents would delay the answer.
                 let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
                 self.inner.links.ask(to, query, Bytes::new(), until).await
             }

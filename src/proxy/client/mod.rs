@@ -85,7 +85,7 @@ struct ClientParts {
     nodes: Mutex<Nodes>,
     links: Links,
     resolver: Resolver,
-    /// Notified when a call has left its node for the next one.
+    /// Notified when a call has left its node for the next one, so that [`liveness`] checks the next node at once.
     node_changed: Arc<Notify>,
     /// The node that was last found [silent](liveness).
     silent: watch::Sender<Option<SocketAddr>>,
@@ -259,6 +259,7 @@ impl Client {
         let build_request = |wait_ms| {
             let submit = Submit { request: request.clone(), wait_ms };
             let heard = if is_harmless { None } else { self.heard_time() };
+            // This pair is a `Call`. It is sent as `TimelySubmit` if it has a time, and otherwise as `Submit`.
             (submit, heard)
         };
         let Answered { response, uncertain, .. } =
@@ -358,7 +359,8 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        let may_change_node = only.is_none() && retry != Retry::OnlyIfNotExecuted;
+        // Giving up a try at a silent node helps only if the request may then be repeated at another node.
+        let may_repeat_elsewhere = only.is_none() && retry != Retry::OnlyIfNotExecuted;
         let is_read = retry == Retry::AlsoIfLagging;
         let is_large_command = C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk;
         let mut progress = CallProgress::default();
@@ -383,7 +385,7 @@ impl Client {
             let mut tried = tokio::select! {
                 biased;
                 tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
-                () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
+                () = self.falls_silent(&target, body), if may_repeat_elsewhere => Err(TryError::Unknown),
                 // Giving up a try makes the call uncertain, and this branch is then disabled. So a call gives up at
                 // most one try for lag. Otherwise, wrong results of the test for lag could interrupt a long read
                 // forever.
@@ -398,8 +400,8 @@ impl Client {
                     return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
                 // Another client holds a delegation that this request needs, and has not given it back yet. The node is
-                // not at fault, so stay with it. The pause stays short, because during a longer one that client could
-                // get a new delegation.
+                // not at fault, so stay with it. The pause stays short, because during a longer pause the other client
+                // could get a new delegation.
                 Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
                     progress.failing_since = None;
                     sleep_until((begun + PAUSE_MIN).into()).await;
@@ -432,6 +434,7 @@ impl Client {
             // A refusal says that nothing was changed. If an earlier try may have changed something, the call goes on
             // instead (see the last arm).
             TryError::Unsupported if !may_have_changed => return Err(Refusal::Unsupported.into()),
+            // This arm needs no such guard: the response to a command never decodes as `Denied`.
             TryError::Denied => return Err(Refusal::NotPermitted.into()),
             // The node of this process has stopped, so this process is ending.
             TryError::Stopped { why } if matches!(target, Route::Local(_)) => {
@@ -447,6 +450,7 @@ impl Client {
                 Route::Local(server) => progress.redirect = server.data_node().map(Route::Remote),
                 Route::Remote(_) => self.leave(target),
             },
+            // `Unsupported` gets here only if the call is uncertain already.
             TryError::Unknown | TryError::Unsupported => progress.uncertain = true,
         }
         Ok(())
@@ -458,9 +462,12 @@ impl Client {
     fn leave_if_failing(&self, target: &Route, begun: Instant, until: Instant, progress: &mut CallProgress) {
         let now = Instant::now();
         // The node hangs if the try has used nearly all of its time, unless that time was short anyway.
-        let has_used_its_time = now + GRACE >= until && now >= begun + STAY_TIME;
+        let has_used_its_time = now + GRACE >= until;
+        let has_taken_long = now >= begun + STAY_TIME;
+        let hangs = has_used_its_time && has_taken_long;
         let failing_since = *progress.failing_since.get_or_insert(now);
-        if has_used_its_time || now >= failing_since + STAY_TIME {
+        let keeps_failing = now >= failing_since + STAY_TIME;
+        if hangs || keeps_failing {
             self.leave(target);
             progress.failing_since = None;
         }
@@ -557,13 +564,14 @@ impl Client {
     /// finds that the session holds nothing.
     pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
         let Some(node) = self.address() else { return false };
+        // From this time the node can tell whether its state is new enough to contain the commands of this client.
         let Some(heard) = self.heard_time() else { return false };
         let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
         answer.is_some_and(|(may_idle, _)| may_idle)
     }
 
     /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` confirms that the cache
-    /// has applied the invalidations up to that number. `None` gives the lease back instead.
+    /// has applied the invalidations up to that number. If `dropped` is `None`, the lease is given back instead.
     pub(super) async fn renew_lease(
         &self,
         node: SocketAddr,
@@ -611,6 +619,8 @@ fn pause(failed_tries: u32) -> Duration {
     if failed_tries == 1 {
         return Duration::ZERO;
     }
+    // The second failure is followed by `PAUSE_MIN`, with no doubling. The limit of 10 only keeps the shift from
+    // overflowing: `PAUSE_MAX` is reached earlier.
     let doublings = (failed_tries - 2).min(10);
     PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX)
 }

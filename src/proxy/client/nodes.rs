@@ -64,7 +64,8 @@ impl Nodes {
     /// Use `substitute`, unless a request has already left the `failed` node.
     pub(super) fn replace(&mut self, failed: SocketAddr, substitute: SocketAddr) {
         if self.current() == Some(failed) {
-            // `leave` records a failure of the preferred node. Its choice stands if `substitute` is not in the list.
+            // If `failed` is the preferred node, `leave` records the time of the failure. `leave` also moves on to the
+            // next node, which stays in use if `substitute` is not in the list.
             self.leave(failed);
             self.position = self.position_of(substitute).unwrap_or(self.position);
         }
@@ -83,10 +84,12 @@ impl Nodes {
     /// Record the result of a test of the preferred node. If that node `works`, it is used again.
     pub(super) fn note_test_result(&mut self, node: SocketAddr, works: bool) {
         // During the test, the list or the node in use may have changed. The result then no longer applies.
-        if works && self.preferred_due_for_test() == Some(node) {
+        let still_applies = self.preferred_due_for_test() == Some(node);
+        if works && still_applies {
             self.alternative = self.current();
             self.position = 0;
         } else {
+            // A result that no longer applies counts as a failure too, and only puts off the next test.
             self.preferred_failed_at = Instant::now();
         }
     }

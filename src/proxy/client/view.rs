@@ -41,19 +41,21 @@ impl View {
             let request = |wait_ms| ReadView { at: self.at, range: rest, wait_ms };
             let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), request, deadline).await?;
 
-            // The response has the size of the file, and so tells how many bytes of `rest` exist.
+            // `head` has the size of the file, and so tells how many bytes of `rest` exist. These bytes were
+            // `missing` before this response, and `body` must bring some or all of them.
             let head = response?;
             let missing = rest.bytes_in(head);
             let makes_no_progress = body.is_empty() && missing > 0;
             if body.len() > missing || makes_no_progress {
                 return Err(Failure::Damaged(format!("got {} bytes instead of {missing}", body.len())));
             }
+            let is_last_part = body.len() == missing;
             // If the first response has everything, no copy is needed.
-            if bytes.is_empty() && body.len() == missing {
+            if bytes.is_empty() && is_last_part {
                 return Ok(body);
             }
             bytes.extend_from_slice(&body);
-            if body.len() == missing {
+            if is_last_part {
                 return Ok(bytes.freeze());
             }
         }

@@ -55,6 +55,7 @@ impl CurrentSession {
         if let Some(session) = self.live()? {
             return Ok(session);
         }
+        // After a timeout here, the caller's command was never sent. `NoMajority` says that nothing was changed.
         let _opening = timeout_at(deadline.into(), self.opening.lock()).await.map_err(|_| Failure::NoMajority)?;
         // Another call may have opened a session while this one waited for the lock.
         if let Some(session) = self.live()? {
@@ -65,7 +66,8 @@ impl CurrentSession {
         tracing::info!("opened session {}", session.id.0);
         self.register_mount(&session).await;
 
-        // The proxy may have been closed while the session was being opened.
+        // The proxy may have been closed while the session was being opened. Nobody then renews the new session, so the
+        // cluster ends it.
         match &mut *self.state.lock() {
             SessionState::Closed => Err(closed()),
             state => {

@@ -56,7 +56,8 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
             }
         }
 
-        // `is_active` tells whether the session was used since its last renewal. Each other command sets it again.
+        // `is_active` tells whether the session was used since its last renewal. So clear the flag for this renewal.
+        // Any command other than `KeepAlive` sets it again.
         shared.is_active.store(false, Relaxed);
         let now = Instant::now();
         let renewal = Command::KeepAlive { closed: unused };
@@ -71,7 +72,8 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
             Err(_) if matches!(shared.current.state(), SessionState::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
-                // Do not count as idle while the renewal is missing, and begin a new pass after a pause.
+                // The mount must not count as idle, because an idle mount would put off the next try. The next round
+                // begins a new pass, and so first sleeps for a `TICK`.
                 shared.is_active.store(true, Relaxed);
                 after = Ino(0);
             }
@@ -115,6 +117,8 @@ impl ProxyParts {
         if orphans.is_empty() {
             return orphans;
         }
+        // `prepare_report` makes the unused orphans impossible to open here, and records the orphans in use. Wake
+        // `Proxy::nameless`, which passes the latter to the front end, in case the front end can close some of them.
         let unused = self.opens.lock().prepare_report(orphans);
         self.orphans_asked.notify_waiters();
         unused
