@@ -47,25 +47,28 @@ impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
         if is_client_protocol(&message) {
             let certificate_id = from.key;
+            // Only a caller with a scoped certificate has a `limit`.
             match &from.limit {
                 None => self.server.handle(from.node, message),
                 Some(scope) => self.scoped.handle(certificate_id, scope.clone(), message),
             }
         } else if from.node.is_some() {
+            // The caller is a node, and not a client.
             self.replica.handle(from, message)
         } else {
             ready(Message::refused("only nodes may send Raft messages")).boxed()
         }
     }
 
-    /// The space to reserve for the response. None is reserved for the response to a Raft message.
+    /// The estimated size of the response. The network layer starts on a response only when it has space for so many
+    /// bytes. No space is reserved for the response to a Raft message.
     fn answer_bytes(&self, message: &Message) -> usize {
         if is_client_protocol(message) { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// Whether this message makes the ledger record the sender's certificate as used. If
-    /// `keelfs setup` fails, its certificate must still count as unused. Such a setup has sent only the three requests
-    /// below, so they do not count.
+    /// Whether this message makes the ledger record the sender's certificate as used. If `keelfs setup` fails, its
+    /// certificate must still count as unused. Such a setup has sent only the three requests below, so they do not
+    /// count. All other messages count, including Raft messages, which do not decode as a `Request`.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))

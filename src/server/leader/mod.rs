@@ -31,7 +31,8 @@ use tokio::time::{timeout, timeout_at};
 
 /// How long the leader may take to return how many bytes can be written.
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
-/// How long it takes at most to replace a leader whose process has ended. The election starts when its trust ends.
+/// How long it takes at most to replace a leader whose process has ended. The election starts when that leader is no
+/// longer *trusted*, that is, when the voters may vote for another node.
 const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
 /// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
@@ -109,6 +110,7 @@ impl<P: Proposer> LeaderClient<P> {
         };
 
         let proposed = match self.remote_address(leader)? {
+            // This node leads.
             None => Either::Left(self.replica.propose(request, body, client_time)),
             Some(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::of(&body) };
@@ -139,6 +141,7 @@ impl<P: Proposer> LeaderClient<P> {
             None => propose.into(),
         };
         let message = match request.message(body) {
+            // The header of the message is the encoded request, and so has the command without its body.
             Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
             // The command cannot be encoded, or is too large for a request.
             _ => return Ok(Err(Refusal::Invalid)),
@@ -154,7 +157,8 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// Pass queued entries to the leader. If this node leads, `propose_here` is called instead.
+    /// Pass queued entries to the leader. If this node leads, `propose_here` is called instead. Unlike `propose`, this
+    /// has no `cut_off`: the server itself gives the try up when this node has lost contact with the leader.
     pub(crate) async fn flush<F: Future<Output = Tried<Box<DelegationStatus>>>>(
         &self,
         flush: Flush,
@@ -186,7 +190,8 @@ impl<P: Proposer> LeaderClient<P> {
         let index = self.while_leader_is(leader, deadline, requested).await;
         match self.delay_if_unreachable(leader, deadline, index).await {
             Ok(index) => Ok(index),
-            // The client must learn if this node has stopped. If another node has, a new try may find its successor.
+            // The client must learn if this node has stopped. After any other error, even the stop of a leader that is
+            // another node, a new try may succeed. So all those errors become `Unknown`.
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
         }
