@@ -16,7 +16,7 @@ const XZ_PRESET: u32 = 3;
 /// The most memory for the decompression of xz, in KiB: 2 GiB. A file of xz's highest preset needs only 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
 /// A zstd decoder keeps a window of past data in memory. The largest window that is accepted is 2 to this power, as
-/// with `zstd --long=31`. That is the limit of the zstd library.
+/// with `zstd --long=31`. Both values are limits of the zstd library, which allows less on machines with 32 bits.
 const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -127,7 +127,7 @@ pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Sen
     let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(magic.clone()).chain(input));
 
     Ok(match magic[..] {
-        // gzip
+        // gzip. The third byte names the method, and 8 is deflate, the only one.
         [0x1f, 0x8b, 8, ..] => buffered(Frames::new(input, |input| Ok(GzDecoder::new(input)), GzDecoder::into_inner)?),
         // zstd. The second pattern is a frame that decoders skip, with which the program pzstd begins its files.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
@@ -179,6 +179,7 @@ impl<R: BufRead, D: Read> Read for Frames<R, D> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         while let Some(decoder) = &mut self.decoder {
             let length = decoder.read(bytes)?;
+            // A read into an empty buffer returns 0 too, although the stream has not ended.
             if length > 0 || bytes.is_empty() {
                 return Ok(length);
             }

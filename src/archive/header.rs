@@ -88,6 +88,8 @@ impl Header {
     /// magic, and keeps other things at the place of the prefix.
     pub fn name(&self) -> Vec<u8> {
         let prefix = self.text(PREFIX);
+        // The text of a field ends at the first NUL, so this comparison omits the version in `USTAR`. The magic of GNU
+        // tar differs, because it has spaces after `ustar`.
         if self.text(MAGIC) == b"ustar" && !prefix.is_empty() {
             [prefix, b"/", self.text(NAME)].concat()
         } else {

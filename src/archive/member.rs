@@ -19,7 +19,8 @@ use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use keelfs_fs::{AclKind, Name, Timestamp};
 use std::collections::HashSet;
 
-/// The longest path in an archive, in bytes. Longer ones cannot be created through a mount either, except step by step.
+/// The longest path in an archive, in bytes. That is far more than a system call accepts, so a program can create a
+/// longer path through a mount only by descending from directory to directory.
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 /// A header, and what the headers before it add.
@@ -91,7 +92,8 @@ impl Headers<'_> {
             flag::HARD_LINK if self.value("size").is_none() => Ok(0),
             flag::SYMLINK | flag::CHAR_DEVICE | flag::BLOCK_DEVICE | flag::DIRECTORY | flag::FIFO => Ok(0),
             _ if self.is_old_directory() => Ok(0),
-            // Parsing the size as `i64` refuses the sizes that no file can have.
+            // No file has more than `i64::MAX` bytes, and parsing as `i64` refuses such a size. The result is never
+            // negative, so `unsigned_abs` only converts the type.
             _ => self.integer::<i64>("size", header::SIZE).map(i64::unsigned_abs),
         }
     }
@@ -132,8 +134,9 @@ impl Headers<'_> {
             return Err(DAMAGED.into());
         }
 
-        // `keelfs backup` extends the stored ranges to whole blocks. If they include zeros from holes, a comment says
-        // exactly where the data is.
+        // So far, all stored parts count as data. But `keelfs backup` extends the parts to whole blocks. If they then
+        // include zeros from holes, a comment lists the exact ranges of data. These replace the ranges in `content`,
+        // while `parts` still describes the bytes in the archive.
         if let Some(exact) = self.value("comment").and_then(|comment| comment.strip_prefix(PIECES.as_bytes())) {
             content.segments = Some(segments(&numbers(exact)?, size)?);
         }
@@ -202,6 +205,7 @@ impl Headers<'_> {
             mode: self.header.unsigned(header::MODE).ok_or(DAMAGED)? as u32 & 0o7777,
             uid: self.integer("uid", header::UID)?,
             gid: self.integer("gid", header::GID)?,
+            // Only a record can give the atime. Without one, the mtime stands in.
             atime: self.value("atime").map_or(Some(mtime), parse_time).ok_or("its time is invalid")?,
             mtime,
             xattrs: self.xattrs(acl_parser)?,

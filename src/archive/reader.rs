@@ -49,7 +49,7 @@ const RECORDS_BYTES_MAX: u64 = 16 << 20;
 /// enough for four million of the longest names.
 const LISTING_BYTES_MAX: u64 = 1 << 30;
 /// The most parts in the map of a file with holes.
-const PIECES_MAX: usize = 1 << 24;
+const PARTS_MAX: usize = 1 << 24;
 /// The records of global headers that apply to the members after them.
 const GLOBAL_KEYS: [&[u8]; 4] = [b"uid", b"gid", b"mtime", b"atime"];
 /// A message shows at most so much of a member's name, in bytes.
@@ -177,8 +177,9 @@ impl Reader {
         }
     }
 
-    /// Whether no member follows this block. Usually the block is then all zeros. In the first format of backups, the
-    /// end came before the zeros, and the end is a backup's only global header after its start.
+    /// Whether no member follows this block. Usually the block is then all zeros. But in the first format of backups,
+    /// the global header with the [`End`] came before the zeros. A backup has no other global header after its start,
+    /// so any global header there ends the members too.
     fn ends_members(&self, header: &Header) -> bool {
         header.0 == [0; BLOCK_BYTES] || (header.flag() == flag::GLOBAL && self.is_backup())
     }
@@ -212,6 +213,8 @@ impl Reader {
         let Some(kind) = headers.kind_unless_file(self.is_increment())? else {
             return self.read_file(headers, stored_bytes);
         };
+        // An increment of keelfs has the same lists of names as one of GNU tar. But it is restored on top of the
+        // earlier backups, which have the files that it lacks.
         if self.needs_all_files && !self.is_backup() {
             self.refuse_gnu_increment(headers, &mut stored_bytes)?;
         }
@@ -222,7 +225,8 @@ impl Reader {
     /// Fail if this member is a directory in an incremental archive of GNU tar, and the archive lacks one of its files.
     ///
     /// Such a directory lists its names, in a record or in the member's data. The letter `N` before a name marks a file
-    /// that the archive lacks. The bytes that are read of the data are subtracted from `stored_bytes`.
+    /// that the archive lacks. Of a list in the data, only the first [`RECORDS_BYTES_MAX`] bytes are read and checked.
+    /// The bytes that are read of the data are subtracted from `stored_bytes`.
     fn refuse_gnu_increment(&mut self, headers: &Headers, stored_bytes: &mut u64) -> Result<()> {
         let is_in_data = headers.header.flag() == flag::GNU_DUMPDIR;
         let length = if is_in_data { RECORDS_BYTES_MAX.min(*stored_bytes) } else { 0 };
@@ -288,9 +292,9 @@ impl Reader {
             let bytes = self.read_exactly(length)?.into();
             put_back_rest(&mut self.unread_parts, part, length);
 
-            // Only data is returned, and the zeros are dropped.
-            let read_data = self.unread_data.pop_front_if(|data| data.offset == part.offset);
-            if let Some(data) = read_data {
+            // The bytes just read are data if the next range of data begins at their offset. Otherwise they are zeros
+            // from a hole, and are dropped.
+            if let Some(data) = self.unread_data.pop_front_if(|data| data.offset == part.offset) {
                 put_back_rest(&mut self.unread_data, data, length);
                 return Ok(Some(Item::Data { offset: part.offset, bytes }));
             }
@@ -310,7 +314,7 @@ impl Reader {
         let mut map = Vec::new();
         let mut block = Header(header.0);
         let mut pairs = PAIRS_IN_HEADER;
-        while map.len() <= 2 * PIECES_MAX {
+        while map.len() <= 2 * PARTS_MAX {
             for at in pairs.clone().step_by(DIGITS) {
                 map.push(block.unsigned(at..at + DIGITS).ok_or(DAMAGED)?);
             }
@@ -321,7 +325,7 @@ impl Reader {
             block = self.read_block()?;
             pairs = PAIRS_IN_FURTHER_BLOCK;
         }
-        Err(too_many_pieces())
+        Err(too_many_parts())
     }
 
     /// Read a map in GNU's sparse format 1.0. Each line has a number: first the count of the parts, and then the offset
@@ -346,11 +350,11 @@ impl Reader {
                 }
                 numbers.push(number(&line).ok_or(DAMAGED)?);
                 line.clear();
-                if let [pieces] = numbers[..] {
-                    if pieces > PIECES_MAX as u64 {
-                        return Err(too_many_pieces());
+                if let [part_count] = numbers[..] {
+                    if part_count > PARTS_MAX as u64 {
+                        return Err(too_many_parts());
                     }
-                    wanted = 1 + 2 * pieces as usize;
+                    wanted = 1 + 2 * part_count as usize;
                 }
             }
         }
@@ -360,7 +364,7 @@ impl Reader {
     // --- the end
 
     /// Read the rest of the input after the members, beginning with the block `first`. Only zeros may be there, and in
-    /// a backup exactly one end.
+    /// a backup exactly one global header with the [`End`]. An archive without any member is refused.
     fn read_end(&mut self, first: Header) -> Result<()> {
         if self.members_read == 0 {
             return Err("it contains no files".into());
@@ -386,8 +390,8 @@ impl Reader {
     /// read.
     fn verify_checksum(&mut self, header: &Header) -> Result<()> {
         let expected = End { members: self.members_read, checksum: format!("{:032x}", self.hash.digest128()) };
-        // The archive's checksum does not cover this header. So the header's own checksum must be exactly as the writer
-        // puts it there.
+        // The archive's checksum does not cover this header, so only the header's own checksum field can reveal damage
+        // here. `is_intact` accepts several spellings of that field, so compare with the writer's spelling instead.
         let is_as_written = Header(header.0).sealed() == header.0;
         if !is_as_written || header.flag() != flag::GLOBAL {
             return Err(DAMAGED.into());
@@ -518,8 +522,8 @@ fn name_member(name: &[u8], error: ReadError) -> ReadError {
     }
 }
 
-fn too_many_pieces() -> ReadError {
-    format!("it has more than {PIECES_MAX} holes").into()
+fn too_many_parts() -> ReadError {
+    format!("it has more than {PARTS_MAX} holes").into()
 }
 
 /// The JSON value in the comment among these records, if the comment begins with this mark.
