@@ -131,6 +131,7 @@ impl NodeAddress {
     /// listens on them only if its name has no IPv4 address.
     pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
         match self {
+            // A node with an IP address listens at exactly that address, of whichever kind, and needs no further ones.
             NodeAddress::At(_) => false,
             NodeAddress::Named { .. } => has_keys || self.looked_up().await.is_ok_and(|address| address.is_ipv6()),
         }
@@ -168,11 +169,11 @@ impl NodeAddress {
 
     /// Like [`resolve_blocking`](Self::resolve_blocking), but on another thread.
     pub async fn looked_up(&self) -> Result<SocketAddr, LookupError> {
-        let name = self.clone();
+        let owned = self.clone();
         match self {
             NodeAddress::At(address) => Ok(*address),
             NodeAddress::Named { host, .. } => {
-                let found = tokio::task::spawn_blocking(move || name.resolve_blocking()).await;
+                let found = tokio::task::spawn_blocking(move || owned.resolve_blocking()).await;
                 found.unwrap_or_else(|e| Err(LookupError { host: host.clone(), why: e.to_string() }))
             }
         }
@@ -243,9 +244,11 @@ impl Resolver {
 
         let mut names = self.names.lock();
         let cached = names.entry(of.clone()).or_default();
-        // Only changes are logged: a new address, or the first failure in a row.
+        // Only changes are logged: a new address, or the first failure in a row. An address that the very first lookup
+        // finds is no change.
+        let is_first_lookup = cached.looked_up_at.is_none();
         match &result {
-            Ok(address) if cached.looked_up_at.is_some() && cached.address != Some(*address) => {
+            Ok(address) if !is_first_lookup && cached.address != Some(*address) => {
                 tracing::info!("{of} is at {address} now");
             }
             Err(why) if !cached.failed => tracing::warn!("{why}"),

@@ -26,7 +26,8 @@ const UNKNOWN_KIND: &str = "message kind";
 /// A request to a node. It is sent as the body of a message, because it can be too large for the message's header.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Ask for a part of the node's ledger. `digest` is that of the same part of the caller's ledger.
+    /// Ask for a part of the node's ledger: the revocations, or all entries. `digest` is that of the same part of the
+    /// caller's ledger.
     Get {
         #[serde(rename = "scope")]
         part: LedgerPart,
@@ -105,6 +106,7 @@ pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Mes
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
     let is_scoped = caller.limit.is_some();
     match request {
+        // A caller with a scoped certificate may only fetch the revocations, which tell nothing about other clients.
         Request::Get { part: LedgerPart::All, .. } | Request::Add(_) if is_scoped => {
             Err("a scoped certificate cannot manage the certificates of the cluster".into())
         }

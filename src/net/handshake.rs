@@ -78,8 +78,8 @@ pub(super) async fn connect(
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
     if let Err(rejection) = admit_server(&welcome, admission) {
-        // Tell the server that it is rejected. Otherwise a node learns this when it calls another node, but a node that
-        // believes that it leads may call nobody else.
+        // Tell the server that it is rejected. A node usually learns of its rejection when it calls another node. But
+        // a node that believes that it is the leader might call no other node, and would then never learn of it.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }
@@ -221,7 +221,7 @@ fn check_hello(
     admit(node, &hello.start).map_err(Denial::Rejected)
 }
 
-/// How an error names this process.
+/// How an error names a process with this node id. `None`: the process is not a node.
 fn name(node: Option<NodeId>) -> String {
     node.map_or("not a node".into(), |node| format!("node {node}"))
 }

@@ -38,7 +38,8 @@ pub struct Start {
     pub incarnation: u64,
     /// Chosen at random at each start.
     pub run: u64,
-    /// Index of the last log entry at this start; `u64::MAX`: not known yet.
+    /// Index of the last log entry at this start. A log that ends before an entry that the node has acknowledged is an
+    /// old copy. `u64::MAX`: the node is still opening its log, and does not know the index yet.
     pub log_end: u64,
 }
 

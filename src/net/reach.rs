@@ -16,7 +16,8 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-/// Time for the lookup, the connection and the token together. The token alone may take half of it.
+/// Time for the lookup, the connection and the token together. The wait for the token is limited to half of this time,
+/// so that a program that accepts the connection and stays silent is reported as [`TAKEN`], not as "no response".
 const REACH_TIME: Duration = Duration::from_secs(2);
 
 /// The reason if a process accepts the connection, but does not send the token.
@@ -30,6 +31,7 @@ pub fn is_hopeless(why: &str) -> bool {
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
+    // The members may resolve the node's name to an address of either kind.
     let with_ipv6 = true;
     let listener = match listen(address.to_listen(), with_ipv6).await {
         // With network address translation, the members use an address that this machine does not have. Then listen on
@@ -42,7 +44,7 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
     let task = tokio::spawn(async move {
         loop {
             if let Ok((mut stream, _)) = listener.accept().await {
-                // On an error, the caller tries again.
+                // If the write fails, the member that has connected misses the token, and reports that.
                 let _ = stream.write_all(token.as_bytes()).await;
             }
         }

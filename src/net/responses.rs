@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 /// The most bytes of responses in progress on one connection.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
+// The largest response must fit into the budget of a connection. Otherwise it would wait for its permits forever.
 const _: () = assert!(RESPONSE_BYTES_MAX >= FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX);
 
 /// A request in progress, with its permits.
@@ -84,6 +85,9 @@ impl ResponsePermits {
 
     /// Change the permits to this many bytes. To grow, all permits are returned first: responses that hold some permits
     /// while they wait for more could deadlock.
+    ///
+    /// Unlike [`take`](Self::take), this function need not limit `bytes`: it is the size of a response that has passed
+    /// [`sendable`], and such a response fits into the budget.
     async fn resize(&mut self, bytes: usize) -> Result<()> {
         let current = self.permits.first().map_or(0, OwnedSemaphorePermit::num_permits);
         if bytes > current {

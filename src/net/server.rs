@@ -246,6 +246,7 @@ impl<H: Handler> Server<H> {
         let shared_budget = node.is_none().then(|| self.client_response_bytes.clone());
         let responses = Responses::new(queue, shared_budget);
 
+        // `read_requests` gets a copy of the certificate, to record in the ledger that the certificate is in use.
         let unrecorded = certificate.clone();
         let ended = tokio::select! {
             ended = self.read_requests(read, &caller, unrecorded, request_bytes, responses, disconnected) => ended,
@@ -280,6 +281,7 @@ impl<H: Handler> Server<H> {
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
         loop {
             // Wait for the next frame. Its *prelude* is its fixed first part, which gives the length of the rest.
+            // Only clients are disconnected for being idle. If a frame arrives just as that time ends, the frame wins.
             let prelude = tokio::select! {
                 biased;
                 prelude = frame::read_prelude(&mut read) => prelude?,
@@ -295,12 +297,15 @@ impl<H: Handler> Server<H> {
                 return Err(handshake::report_rejection(&frame.message.header, report));
             }
 
-            // This crate answers requests about the ledger of certificates itself, without the handler.
             let call = CallInProgress { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
+
+            // This crate answers requests about the ledger of certificates itself, without the handler. A process
+            // without a certificate has no ledger, and passes such a request to the handler like any other.
             if frame.message.kind == KIND_LEDGER
                 && let Some(keys) = &self.own.keys
             {
                 let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
+                // The largest response has the whole ledger.
                 let expected_bytes = keys.ledger().bytes();
                 let respond = responses.clone().send(call, expected_bytes, response);
                 self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
@@ -345,7 +350,8 @@ impl<H: Handler> Server<H> {
         };
         let respond = responses.clone().send(call, expected_bytes, response).map(drop);
 
-        // The requests of a peer are completed even if its connection ends; those of a client are not.
+        // The requests of a client are cancelled when its connection ends, which returns their permits to the budgets
+        // that all clients share. The requests of a peer use no shared budget, and are completed.
         if caller.node.is_some() {
             self.tasks.spawn(respond);
         } else {
@@ -380,16 +386,21 @@ impl<H: Handler> Server<H> {
         Ok((frame, permit))
     }
 
-    /// Returns when a client that sends no request from now on should be disconnected. That is after [`CLIENT_IDLE`] at
-    /// the latest. Once [`CLIENT_IDLE_CROWDED`] has passed, it is also when another client is refused for lack of a
-    /// place, unless this client still has a call in progress. `calls` is the budget for the calls of this client.
+    /// Returns when a client that sends no request from now on should be disconnected:
+    ///
+    /// * after [`CLIENT_IDLE`], in any case;
+    /// * after [`CLIENT_IDLE_CROWDED`], as soon as another client is refused for lack of a place while this client has
+    ///   no call in progress.
+    ///
+    /// `calls` is the budget for the calls of this client.
     async fn idle_timeout(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
         loop {
-            let is_over = timeout_at(end, self.crowded.notified()).await.is_err();
+            let Ok(()) = timeout_at(end, self.crowded.notified()).await else { return };
+            // Another client was refused.
             let has_calls = calls.available_permits() < CALLS_MAX;
-            if is_over || !has_calls {
+            if !has_calls {
                 return;
             }
         }

@@ -61,9 +61,11 @@ pub(super) fn describe(error: &TlsError) -> String {
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the certificate is not signed by the CA in ca.pem: it belongs to another cluster".into()
         }
+        // The name in a certificate is a role, not a host, and a caller always demands the name of the role of nodes.
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => "the certificate is not that of a node".into(),
+        // A node's certificate is valid for both ends of a connection, but a client's is not valid for a server.
         TlsError::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         ) => "the certificate is that of a client".into(),
@@ -82,7 +84,7 @@ pub fn depends_on_clock(why: &str) -> bool {
     why.contains("by the clock of")
 }
 
-/// Whether this is the text of [`DateError::Expired`]. Kept for programs that use the library too.
+/// Whether this is the text of [`DateError::Expired`]. Like [`depends_on_clock`], it is kept for users of the library.
 #[doc(hidden)]
 pub fn has_expired(why: &str) -> bool {
     why.contains("has expired, by the clock of this machine")

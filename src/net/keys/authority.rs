@@ -54,6 +54,7 @@ impl Authority {
         let key_text = String::from_utf8_lossy(&read(&key_path, Secret::Yes)?).into_owned();
         check_unencrypted(AUTHORITY_KEY, key_text.as_bytes())?;
         let key = KeyPair::from_pem(&key_text).map_err(|why| failed("use", &key_path, &why))?;
+        // The issuer needs the name of the CA. All CAs have the same name, so it need not be read from `ca.pem`.
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
@@ -88,6 +89,7 @@ impl Authority {
             this_update: now.into(),
             // The format demands a time for the next list, but keelfs never checks it.
             next_update: (now + CERTIFICATE_TIME).into(),
+            // The format demands a number that grows from list to list. The time serves, so no counter is stored.
             crl_number: UnixTime::now().as_secs().into(),
             issuing_distribution_point: None,
             revoked_certs: revoked.iter().map(|(serial, since)| revocation_params(serial, *since)).collect(),
@@ -172,10 +174,11 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Le
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
 
-    // Begin with the new revocations, and add the earlier ones of this CA. So a certificate that was revoked before
-    // keeps its earlier date.
+    // Begin with the new revocations, and add the earlier ones. `extend` overwrites the date of a serial number that is
+    // present already, so a certificate that was revoked before keeps its earlier date.
     let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
     for list in known.lists.iter().chain(&authority.ledger()?.lists) {
+        // `known` may also have lists that were signed by a CA that is not in this `ca.pem`. Those are left out.
         if authority.trust.authorities.contains(&list.signer) {
             revoked.extend(list.revoked.clone());
         }
@@ -200,8 +203,8 @@ pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
     Authority::open(authority_directory)?.ledger()
 }
 
-/// The entry of the ledger that gives a name to the certificate in this file. `is_tracked`: the nodes have recorded the
-/// uses of certificates ever since this one was created.
+/// The entry of the ledger that gives a name to the first certificate in this file. `is_tracked`: the nodes have
+/// recorded the uses of certificates ever since this certificate was created.
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))
@@ -253,6 +256,7 @@ fn holder_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<Ce
         params.subject_alt_names.push(SanType::URI(ascii(&limit.to_uri())?));
     }
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    // In the terms of TLS, a node is both a server and a client, because it also connects to other nodes.
     params.extended_key_usages = match role {
         Role::Node => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],

@@ -37,11 +37,13 @@ impl LedgerFile {
 /// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned
 /// other revocations. So the file is merged with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
-    // The new file would belong to this process's user, so write only in a directory of that user.
+    // The new file belongs to the user of this process. So write only in a directory of that user: otherwise root,
+    // for example, would leave a file of its own among the files of another user.
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
         return Err(failed("write to", directory, &"it belongs to another user"));
     }
+    // Do not wait for the lock. Revocations that are not saved now are fetched from a node again by the next process.
     let lock = durable::try_lock(directory).map_err(|why| failed("lock", directory, &why))?;
     let _lock = lock.ok_or_else(|| failed("lock", directory, &"another process writes there"))?;
 
