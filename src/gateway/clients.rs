@@ -1,9 +1,9 @@
 //! The connected clients: how many there are, and which one is disconnected if there are too many.
 //!
 //! Decision: at the limit of connections, a new client replaces the client that has been idle longest, if that one has
-//! been idle for more than [`IDLE_CROWDED`]. Otherwise a few programs that connect and send nothing could keep out all
-//! others for the ten minutes that an idle connection may last. Cost: on a crowded node a client must be ready to
-//! reconnect.
+//! been idle for more than [`IDLE_CROWDED`]. Without this rule, a few programs that connect and send nothing could keep
+//! out all others for the ten minutes that an idle connection may last. Cost: on a crowded node a client must be ready
+//! to reconnect.
 
 use crate::limits::CS733_IDLE_CROWDED_SECONDS;
 use parking_lot::Mutex;
@@ -71,7 +71,8 @@ impl Clients {
         self.connected.insert(task.id(), slot);
     }
 
-    /// Whether there is space for one more client. If necessary, the client that has been idle longest is disconnected.
+    /// Try to make space for one more client, and return whether there is space now. At the limit, the client that has
+    /// been idle longest is disconnected, provided that it has been idle for more than [`IDLE_CROWDED`].
     pub async fn admit_one(&mut self) -> bool {
         // Connections that have ended still count until their tasks are joined.
         while let Some(ended) = self.tasks.try_join_next_with_id() {

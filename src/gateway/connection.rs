@@ -4,7 +4,7 @@
 //!
 //! Large contents are limited by a memory [budget](super::budget) that all connections share. A connection waits for a
 //! *permit* from that budget before it receives or sends such a content. While the budget is used up, a connection
-//! that holds a permit and stalls is ended, so that others get the memory.
+//! that stalls in receiving such a content, or in sending a large piece of it, is ended, so that others get the memory.
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;
@@ -58,13 +58,15 @@ struct Connection {
     common: Common,
     socket: TcpStream,
     parser: Parser,
-    /// The permit for the content of the request that is arriving.
+    /// The permit for the content of the request that is arriving. `None`: no large content is arriving, or its permit
+    /// has not been granted yet.
     permit: Permit,
-    /// When the time limit of that request began.
+    /// When the time limit of the arriving request began. `None`: the limit begins at the next wait within a request.
     request_begun: Option<Instant>,
     /// Responses that have not been sent yet.
     out: Vec<u8>,
-    /// Tells the listener how long this connection has waited for its client. A long wait lets a new client replace it.
+    /// Tells the listener how long this connection has waited for its client. After a long wait, the listener may end
+    /// this connection to make space for a new client.
     idle: IdleTimer,
 }
 
@@ -116,6 +118,8 @@ impl Connection {
             self.idle.start();
             tokio::select! {
                 ready = timeout_at(deadline, self.socket.readable()) => ready??,
+                // A stalled client must not keep memory that others need. `used_up` first sleeps for some seconds, so
+                // it does not end a client that keeps sending.
                 () = self.common.budget.used_up(), if self.permit.is_some() => return Err(too_slow()),
             }
             self.idle.stop();
@@ -172,6 +176,8 @@ impl Connection {
             } else {
                 // Send a large piece without copying it to the buffer. What is in the buffer must go first.
                 self.send_buffered().await?;
+                // As in `receive`, a stalled client is ended if the budget is used up. No test for a permit is needed
+                // here: the permit for the pieces is in `contents`, and a piece of this size counts as large.
                 tokio::select! {
                     sent = timeout(TRANSFER, self.socket.write_all(&piece)) => sent??,
                     () = self.common.budget.used_up() => return Err(too_slow()),
@@ -189,6 +195,7 @@ impl Connection {
     async fn send_buffered(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
             timeout(TRANSFER, self.socket.write_all(&self.out)).await??;
+            // Unlike `clear`, this frees the buffer, so that an idle connection holds no memory for responses.
             self.out = Vec::new();
         }
         Ok(())

@@ -103,7 +103,7 @@ async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, 
         if is_admitted {
             tracing::debug!(%address, "cs733 client connected");
             let common = common.clone();
-            clients.add(&stop, |idle, stop| connection::serve(common, socket, idle, stop));
+            clients.add(&stop, |idle, stop_connection| connection::serve(common, socket, idle, stop_connection));
         } else {
             warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
             refuse(socket).await;
@@ -114,7 +114,7 @@ async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, 
 }
 
 /// Send an error to a client above the limit of connections. Nothing was sent on this socket before, so the write does
-/// not hold up the listener; the timeout is only a safeguard.
+/// not hold up the listener. The timeout is only a safeguard, for which any short time such as [`ACCEPT_PAUSE`] does.
 async fn refuse(mut socket: TcpStream) {
     let mut line = Vec::new();
     Response::Internal.append_to(&mut line);

@@ -20,7 +20,7 @@ pub struct Download {
     pub reader: Reader,
     /// The time until the file expires. 0: it does not, as in the protocol.
     seconds_left: u64,
-    /// The memory that the budget has granted for one chunk.
+    /// The memory that the budget has granted for one chunk. `None`: the file is so small that it needs no permit.
     _permit: Permit,
 }
 
@@ -74,15 +74,16 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
         }
         match contents_of(client, budget, &path, &file).await {
             Ok(contents) if contents.reader.version() == file.version.0 => return Ok(contents),
-            Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Changed) => return Err(error),
-            // The file was changed or replaced in the meantime: try again.
-            _ => {}
+            // In the next two cases, the file was changed, replaced or removed in the meantime: try again.
+            Ok(_other_version) => {}
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Changed) => {}
+            Err(error) => return Err(error),
         }
     }
     Err(Error::new(ErrorKind::Changed, "it changed during each attempt to read it"))
 }
 
-/// Read the expiry of a file that was found, and then its first chunk.
+/// Read the expiry of a file that was found, wait until the budget has room for one chunk, and read the first chunk.
 async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;
