@@ -19,7 +19,8 @@ pub struct Budget {
     bytes: Arc<Semaphore>,
 }
 
-/// Held while a content is in memory. `None`: the content is small, and needs no permit.
+/// The share of the budget that a content has while it is in memory. Dropping the permit returns the share. `None`: the
+/// content is small, and so takes nothing from the budget.
 pub type Permit = Option<OwnedSemaphorePermit>;
 
 impl Default for Budget {
@@ -29,7 +30,8 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Wait for a permit for this many bytes, at most [`BODY_BYTES_MAX`].
+    /// Wait for a permit for a content of this many bytes. A small content gets `None` at once. No caller holds more
+    /// than [`BODY_BYTES_MAX`] of a content in memory, so no permit is larger.
     pub async fn take(&self, bytes: usize) -> Permit {
         if bytes > CS733_SMALL_BYTES {
             // The semaphore is never closed.
@@ -39,7 +41,8 @@ impl Budget {
         }
     }
 
-    /// Check the budget once every [`IDLE_CROWDED`], and return when too little is left for the largest permit.
+    /// Wait until the budget is used up, which means that too little is left for the largest permit. The budget is
+    /// checked after each period of [`IDLE_CROWDED`], and not before the first period has passed.
     ///
     /// A connection that holds a permit races this against its large transfers, and ends if this returns first. So a
     /// client has at least `IDLE_CROWDED` for a transfer, and more while the budget has room.

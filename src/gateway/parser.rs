@@ -13,9 +13,9 @@
 //! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete`
 //! end with their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or
 //! expiry gives one error response, but an invalid count ends the connection: the bytes that follow could be content or
-//! a request, and if content were executed as requests, the author of a file could issue requests in the name of its
-//! writer. A count above [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content
-//! that it will refuse. Cost: a client that sends too large a file loses the requests that it pipelined after it.
+//! a request. Content must never be executed as requests, because a client may store data that an attacker has made.
+//! A count above [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content that it
+//! will refuse. Cost: a client that sends too large a file loses the requests that it pipelined after it.
 //!
 //! Lines end with CRLF. After a line feed without a carriage return the parser does not wait for more, but reports that
 //! it is out of sync: a user who types into `nc` without `-C` gets an error instead of no response.
@@ -224,6 +224,7 @@ fn line_end(buffer: &[u8]) -> LineEnd {
 fn may_begin_a_request(line: &[u8]) -> bool {
     match line.iter().position(|byte| *byte == b' ') {
         Some(end) => VERBS.contains(&&line[..end]),
+        // The first word is still arriving, or the line is a bare verb and the first half of its CRLF.
         None => VERBS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
     }
 }
@@ -234,10 +235,12 @@ fn parse_line(line: &[u8]) -> FirstLine {
     match fields[..] {
         [b"read", ref operands @ ..] => name_only(operands, |name| Request::Read { name }),
         [b"delete", ref operands @ ..] => name_only(operands, |name| Request::Delete { name }),
-        [b"write", name, count] => before_content(count, || head(name, None, NO_EXPIRY)),
-        [b"write", name, count, expiry] => before_content(count, || head(name, None, expiry)),
-        [b"cas", name, version, count] => before_content(count, || head(name, Some(version), NO_EXPIRY)),
-        [b"cas", name, version, count, expiry] => before_content(count, || head(name, Some(version), expiry)),
+        [b"write", name, count] => before_content(count, || parse_head(name, None, NO_EXPIRY)),
+        [b"write", name, count, expiry] => before_content(count, || parse_head(name, None, expiry)),
+        [b"cas", name, version, count] => before_content(count, || parse_head(name, Some(version), NO_EXPIRY)),
+        [b"cas", name, version, count, expiry] => before_content(count, || parse_head(name, Some(version), expiry)),
+        // The verb is unknown, or a `write` or `cas` has too few or too many operands. So content of an unknown length
+        // may follow.
         _ => FirstLine::OutOfSync,
     }
 }
@@ -245,7 +248,7 @@ fn parse_line(line: &[u8]) -> FirstLine {
 /// `read` and `delete` have one operand, the name.
 fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> FirstLine {
     match operands {
-        [field] => name(field).map_or(FirstLine::Malformed, |name| FirstLine::Complete(request(name))),
+        [field] => parse_name(field).map_or(FirstLine::Malformed, |name| FirstLine::Complete(request(name))),
         _ => FirstLine::Malformed,
     }
 }
@@ -259,18 +262,18 @@ fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLin
 }
 
 /// Parse the operands of a `write` or `cas`. `None`: one of them is invalid.
-fn head(name_field: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head> {
+fn parse_head(name: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head> {
     let version = match version {
         Some(digits) => Some(LogIndex(number(digits)?)),
         None => None,
     };
     // The expiry is in seconds, and 0 means none.
     let ns = number(expiry)?.checked_mul(1_000_000_000)?;
-    Some(Head { name: name(name_field)?, version, expiry_ns: (ns > 0).then_some(ns) })
+    Some(Head { name: parse_name(name)?, version, expiry_ns: (ns > 0).then_some(ns) })
 }
 
 /// A [`Name`] without CR. Spaces and LF cannot occur, because they end a field or a line.
-fn name(field: &[u8]) -> Option<Name> {
+fn parse_name(field: &[u8]) -> Option<Name> {
     if field.contains(&b'\r') {
         return None;
     }

@@ -25,8 +25,8 @@ pub enum Response {
     },
     FileNotFound,
     Malformed,
-    /// The request failed, or its outcome is unknown: no majority, a storage failure, or the name of something that is
-    /// not a file.
+    /// The request failed, or its outcome is unknown. For example, there is no majority, the storage has failed, or a
+    /// `write` names something that is not a regular file.
     Internal,
 }
 
@@ -51,7 +51,8 @@ impl From<Error> for Response {
     fn from(error: Error) -> Response {
         match error.kind() {
             ErrorKind::VersionMismatch { current } => Response::VersionMismatch { current: LogIndex(current) },
-            // The protocol knows only regular files. For a directory or a link, there is no *file* of this name.
+            // The protocol knows only regular files, so a directory or a link counts as a missing file. A `write`
+            // would create a missing file, so `operations.rs` changes this response to `Internal` for a `write`.
             ErrorKind::NotFound | ErrorKind::IsADirectory | ErrorKind::WrongKind => Response::FileNotFound,
             _ => Response::Internal,
         }
