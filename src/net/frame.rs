@@ -51,10 +51,10 @@ const FRAME_TIME: Duration = UNACKNOWLEDGED_MAX;
 
 /// The most frames that the writer of a connection takes from its queue at once.
 const BATCH_FRAMES_MAX: usize = 256;
-/// Bodies up to this size are copied behind their head, so that small frames need one system call.
+/// Bodies up to this size are copied behind their head into one buffer, so that small frames need one system call.
 const COPIED_BYTES_MAX: usize = 16 << 10;
-/// Copied bytes are written when there are this many.
-const BATCH_BYTES: usize = 256 << 10;
+/// When that buffer has this many bytes, it is written without waiting for the end of the batch.
+const BUFFER_FULL_BYTES: usize = 256 << 10;
 
 /// The messages for an end that speaks another protocol. The error for TLS has the kind `Unsupported`, by which the
 /// server's handshake recognises it.
@@ -95,7 +95,7 @@ pub(super) struct Prelude {
 }
 
 impl Frame {
-    /// Prelude and header in one buffer. The body follows on the wire without being copied.
+    /// The prelude and the header in one buffer. For a message without a body, that is the whole frame.
     pub(super) fn head(&self) -> BytesMut {
         let mut head = BytesMut::new();
         self.append_head(&mut head);
@@ -298,12 +298,12 @@ pub(super) async fn write_frames(
                 let mut pieces = (&mut copied).chain(frame.message.body);
                 deadline.apply(pieces.remaining(), write.write_all_buf(&mut pieces)).await?;
             }
-            if copied.len() >= BATCH_BYTES {
+            if copied.len() >= BUFFER_FULL_BYTES {
                 deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
             }
         }
 
-        // Write the rest of the batch. The flush adds no bytes of its own.
+        // Write the rest of the batch. The flush adds no bytes, so its deadline is that of a transfer of 0 bytes.
         deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
         deadline.apply(0, write.flush()).await?;
         batch_permits.clear();

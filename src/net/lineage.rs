@@ -56,10 +56,15 @@ pub fn successor(cluster: Uuid, entry: u64) -> Uuid {
     Uuid::from_u128(id)
 }
 
-/// Whether `cluster` was recovered from `other`, directly or not.
+/// Whether `cluster` was recovered from `other`, directly or not, as far as the two ids can tell.
+///
+/// If one cluster was recovered twice, its family has two branches, and an id does not name its branch. So a cluster
+/// also supersedes one of the other branch, if it has more recoveries and was not recovered at an earlier entry.
 pub fn supersedes(cluster: Uuid, other: Uuid) -> bool {
     let new = Lineage::of(cluster);
     let old = Lineage::of(other);
+    // A recovered cluster continues the log of its predecessor. So a cluster that was recovered at an earlier entry
+    // than `other` cannot descend from `other`, however many recoveries it counts.
     let is_later = new.recoveries > old.recoveries && new.entry >= old.entry;
     new.family == old.family && is_later
 }

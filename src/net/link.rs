@@ -46,6 +46,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+// A request above the limit would wait forever. The limit even leaves room for two of the largest requests at once.
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 2 * (FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX));
 
 /// A link to one address for one purpose. Clones share the connection.
@@ -202,7 +203,8 @@ impl LinkState {
             // times out. Otherwise calls whose deadline is shorter than the time to connect would never get a
             // connection.
             let connecting = self.clone().spawn_connect(guard);
-            guard = connecting.await.map_err(|e| broken(e.to_string()))??;
+            let attempt = connecting.await.map_err(|task_error| broken(task_error.to_string()))?;
+            guard = attempt?;
         }
         let Some(connection) = &mut *guard else { return Err(broken("no connection".into())) };
 
@@ -273,6 +275,8 @@ impl LinkState {
         }
     }
 
+    /// Run [`Self::connect_locked`] in a new task. This is a separate function that is never inlined, so that the large
+    /// future is compiled once, and not again in each crate that awaits a call.
     #[inline(never)]
     fn spawn_connect(self: Arc<Self>, connection: ConnectionGuard) -> JoinHandle<Result<ConnectionGuard, NetError>> {
         tokio::spawn(self.connect_locked(connection))
@@ -362,6 +366,7 @@ impl Connection {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending) => why,
+                // "This node" in the message is the server.
                 why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };
             task_writer.close();
@@ -453,8 +458,11 @@ impl QueuedCall {
         let why = match message.kind {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {
-                let report = |rejection| handshake::notify(self.admission.as_deref(), rejection);
-                handshake::report_rejection(&message.header, report).to_string()
+                // The server has rejected this node. Pass the rejection to this node's admission check, and fail the
+                // call with the rejection's reason.
+                let notify_admission = |rejection| handshake::notify(self.admission.as_deref(), rejection);
+                let error = handshake::report_rejection(&message.header, notify_admission);
+                error.to_string()
             }
             _ => return Ok(message),
         };

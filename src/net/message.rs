@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why the server sends no regular response.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// A [`Rejection`](super::Rejection) of the node that gets this message. A server sends it as the response to a hello
-/// or to a later request, and a caller sends it at the end of the handshake.
+/// A [`Rejection`](super::Rejection) of the node that gets this message. A server rejects a caller in the response to a
+/// hello or to a later request. A caller rejects a server with a request at the end of the handshake.
 pub(super) const KIND_REJECTED: u8 = 253;
 /// A request or a response with which machines exchange the ledger of certificates (see [`gossip`](super::gossip)).
 pub(super) const KIND_LEDGER: u8 = 252;

@@ -28,8 +28,8 @@
 //! Decisions:
 //!
 //! * Lengths are checked against limits before memory is allocated, and a frame that has begun must end in time.
-//! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there
-//!   is space for it.
+//! * The bytes in flight are bounded for each link, and for all clients together. A server does not begin to make a
+//!   response until that response fits within these bounds.
 //! * Every call has a deadline.
 //! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which decides which
 //!   nodes may take part.

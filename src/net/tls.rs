@@ -37,7 +37,8 @@ pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(
     let (_, session) = stream.get_ref();
     match keys.peer_certificate(session.peer_certificates()) {
         Some(certificate) if !certificate.is_revoked() => Ok((into_wire(stream), certificate)),
-        // TLS has verified the role, so only a revocation remains. "This node" in the message is the server.
+        // TLS has verified that the certificate has `name`, and so the role of a node. Only a revocation remains as the
+        // reason. "This node" in the message is the server.
         _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
@@ -56,7 +57,8 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
         Ok(stream) => {
             let (_, session) = stream.get_ref();
             match keys.peer_certificate(session.peer_certificates()) {
-                // TLS has checked the signature and the dates, but knows neither revocations nor roles.
+                // TLS has checked the signature and the dates. It knows no revocations, and checks no name in a
+                // caller's certificate, so the role may be missing.
                 Some(certificate) if certificate.is_revoked() => {
                     Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await)
                 }
@@ -77,6 +79,7 @@ async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> E
     // The refusal takes the place of the response in keelfs's own handshake, whose call number is 0.
     let frame = Frame { direction: Direction::Response, call: 0, message: Message::refused(why) };
     let send = async {
+        // A refusal has no body, so its head is the whole frame.
         stream.write_all(&frame.head()).await?;
         stream.flush().await
     };

@@ -52,8 +52,8 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 /// Open a connection, through the dialer of this thread if it has one.
 ///
 /// A TCP connection counts as lost when sent bytes stay unacknowledged for too long. That time is shorter for votes and
-/// heartbeats ([`Purpose::Control`]): a leader that can send but not receive must stop sending soon, so that another
-/// node can be elected.
+/// heartbeats ([`Purpose::Control`]), because of a leader that can send but not receive: its heartbeats prevent the
+/// election of another node, until its connections are closed.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {
@@ -68,6 +68,7 @@ pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener>
     if with_ipv6 && address.ip() == Ipv4Addr::UNSPECIFIED {
         match listen_with_both_protocols(address.port()) {
             Ok(listener) => return Ok(listener),
+            // IPv6 works, but the port is taken. That is an error even if the port is still free for IPv4.
             Err(why) if why.kind() == ErrorKind::AddrInUse => return Err(why),
             // Fall back to IPv4 alone.
             Err(why) => tracing::debug!("cannot listen with IPv6: {why}"),
@@ -79,6 +80,7 @@ pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener>
 fn listen_with_both_protocols(port: u16) -> Result<TcpListener> {
     let socket = TcpSocket::new_v6()?;
     sockopt::set_ipv6_v6only(&socket, false)?;
+    // Like `TcpListener::bind`, let a restarted node take its port while the kernel still remembers old connections.
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
     socket.listen(BACKLOG)
@@ -103,6 +105,8 @@ impl Listener for TcpListener {
 fn configure(stream: TcpStream, unacknowledged_max: Duration) -> Result<Wire> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(&stream, true)?;
+    // On an idle connection, only a probe can reveal the loss of the peer. So the first probe must not come later than
+    // the time after which the connection should count as lost.
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE_AFTER.min(unacknowledged_max))?;
     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_user_timeout(&stream, unacknowledged_max.as_millis() as u32)?;

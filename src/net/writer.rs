@@ -25,7 +25,8 @@ struct WriterState {
     /// The future that writes the queued frames, and returns why it has ended. Whoever polls it to its end leaves that
     /// result here, for the link's task. `Gone` after the result was taken, or the writer was closed.
     writing: MaybeDone<BoxFuture<'static, String>>,
-    /// Wakes the link's task. It does nothing until that task has first polled.
+    /// Wakes the link's task. It does nothing until that task has first polled. No wake-up is lost by that, because the
+    /// first poll finds all work that is left.
     task: Waker,
 }
 
@@ -58,7 +59,8 @@ impl Writer {
             return;
         };
 
-        // Queuing the frame must not wake the link's task. So first poll with a waker that does nothing.
+        // Queuing the frame wakes the waker of the latest poll, which is that of the link's task. To let that task
+        // sleep, first poll with a waker that does nothing.
         let _ = state.poll(Waker::noop());
         queue_frame();
 

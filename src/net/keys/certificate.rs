@@ -88,8 +88,8 @@ fn begins_with_two_hex_digits(text: &str) -> bool {
     text.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The serial number of a certificate, as the bytes that the certificate contains. It is a hash of the certificate's
-/// key, so two certificates have different numbers even if different CAs have made them.
+/// The serial number of a certificate, as the bytes that the certificate contains. In the certificates that keelfs
+/// makes, it is a hash of the certificate's key. So two of them have different numbers even if their CAs differ.
 pub type Serial = Vec<u8>;
 
 /// The holder of a certificate.
@@ -120,7 +120,8 @@ impl Subject {
 
     /// A number that identifies the certificate: the last 8 bytes of its serial number, read as little-endian.
     pub(crate) fn id(&self) -> u64 {
-        self.serial.iter().rev().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
+        let highest_byte_first = self.serial.iter().rev().take(8);
+        highest_byte_first.fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) const KEY: &str = "key.pem";
 /// The list of the certificates that the CA has revoked.
 pub(super) const REVOKED: &str = "revoked.pem";
 
-/// At most this many bytes of each file are read.
+/// At most this many bytes of each file are read. The rest of a longer file is ignored.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -216,7 +216,9 @@ fn write_durably(path: &Path, new: &NewFile) -> std::io::Result<()> {
     durable::sync_name(path)
 }
 
-/// Write a public file, in place of an older one if there is one. On an error, the older one is unchanged.
+/// Write a file that holds no secret, such as `revoked.pem`, in place of an older one if there is one. On an error, the
+/// file has the old content or the new one.
 pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
-    durable::replace(path, text.as_bytes(), 0o666).map_err(|why| failed("write", path, &why))
+    let mode_before_umask = 0o666;
+    durable::replace(path, text.as_bytes(), mode_before_umask).map_err(|why| failed("write", path, &why))
 }

@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The most bytes of all invitations together, which is enough for about 4,000. The records of uses have a separate
 /// limit of the same size.
-const KIND_BYTES_MAX: usize = 2 << 20;
+const INVITED_OR_USES_BYTES_MAX: usize = 2 << 20;
 /// The longest name of an invitation, and the longest address of a node.
 const NAME_BYTES_MAX: usize = 300;
 
@@ -142,6 +142,7 @@ impl Ledger {
     fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
         let certificate = CertificateDer::from(&invitation.certificate[..]);
         let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
+        // A known serial number changes nothing in the ledger, so the signature need not be checked.
         if self.invited.contains_key(&holder.serial) {
             return Ok(false);
         }
@@ -187,6 +188,7 @@ impl Ledger {
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();
         for list in &self.lists {
+            // A revocation counts only while its CA is trusted, so the CA is part of the fact.
             facts.extend(list.revoked.keys().map(|serial| hash(b"revoked", serial, &list.signer)));
         }
         if part == LedgerPart::All {
@@ -215,7 +217,7 @@ impl Ledger {
         uses.take_while(move |(used, _)| used == serial).map(|(_, node)| node.as_str())
     }
 
-    /// The certificates with which nodes have run, each with the address of the node.
+    /// The serial numbers of the certificates with which nodes have run, each with the address of the node.
     pub fn keys_of_nodes(&self) -> impl Iterator<Item = &(Serial, String)> {
         self.uses.iter().filter(|(_, node)| !node.is_empty())
     }
@@ -238,7 +240,7 @@ fn size_with_entry(bytes_before: usize, name: &str, data: &[u8]) -> Result<usize
     let bytes = bytes_before + name.len() + data.len();
     if name.len() > NAME_BYTES_MAX {
         Err(BadEntry::LongName)
-    } else if bytes > KIND_BYTES_MAX {
+    } else if bytes > INVITED_OR_USES_BYTES_MAX {
         Err(BadEntry::Full)
     } else {
         Ok(bytes)

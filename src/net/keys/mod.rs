@@ -138,7 +138,7 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Like [`load`](Self::load), but accepts a revoked certificate.
+    /// Like [`load`](Self::load), but accepts a revoked certificate, as a reload must (see [`Self::try_reload`]).
     fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
@@ -146,7 +146,8 @@ impl Keys {
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
         keys.merge_into_ledger(store::read(directory)?);
-        // Everything in the ledger comes from the directory, so mark the ledger as saved.
+        // Everything in the ledger comes from the directory, so mark the ledger as saved. The digest covers only the
+        // revocations, because that is the part which is saved in a certificate directory.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
@@ -295,6 +296,8 @@ impl Keys {
     /// ledger there. The caller has locked that directory. Fails if the ledger revokes the node's own certificate.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
         self.merge_into_ledger(store::read(data)?);
+        // The file in `data` may lack entries that are in memory. With the digest 0, that of an empty ledger, the next
+        // save writes all entries.
         *self.ledger_file.lock() = LedgerFile { directory: data.into(), part: LedgerPart::All, saved_digest: 0 };
         self.check_not_revoked()
     }
@@ -368,6 +371,7 @@ impl PeerCertificate {
     pub(super) async fn wait_until_invalid(&self) -> String {
         let mut changes = self.keys.loaded.subscribe();
         loop {
+            // This marks the keys as seen before they are checked, so a change during the checks ends the wait below.
             let trust = changes.borrow_and_update().ledger.trust.clone();
             if self.is_revoked() {
                 return "its certificate was revoked".into();
@@ -428,8 +432,8 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
         return None;
     };
     let directory = keys.directory.clone();
-    // The directory may be in the tree that this process serves. Reading it needs this process to answer meanwhile, so
-    // the files are read on another thread.
+    // A mount's certificate directory may be inside the tree that the mount itself serves. Then the mount must answer
+    // its own reads of these files. So the files are read on a thread that may block.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
             tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());

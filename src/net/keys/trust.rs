@@ -34,7 +34,8 @@ pub(super) struct Trust {
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// With these, a caller checks the certificate of a server.
     pub(super) roots: Arc<RootCertStore>,
-    /// With this, a server checks the certificate of a caller. The methods below use it too.
+    /// With this, a server checks the certificate of a caller. Nodes are callers too, so the methods below use this
+    /// verifier for the certificates of both roles.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -55,7 +56,7 @@ impl Trust {
     }
 
     /// Check a *chain*, as a handshake would at this time. A chain is a certificate, followed by those of its issuers
-    /// if there are any.
+    /// if there are any. So `chain` must not be empty.
     pub(super) fn verify(&self, chain: &[CertificateDer], time: SystemTime) -> Result<()> {
         let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default());
         let verified = self.verifier.verify_client_cert(&chain[0], &chain[1..], time);
