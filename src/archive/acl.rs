@@ -58,7 +58,8 @@ impl Entry {
     }
 }
 
-/// The text of a stored list, with users and groups as numbers. `None`: the list is invalid.
+/// The text of a stored list, with users and groups as numbers. `None`: the list is too short for its version, or has
+/// an unknown tag. This is no complete check: a list is checked when it is stored.
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
     for entry in list.get(VERSION.len()..)?.chunks_exact(ENTRY_BYTES) {
@@ -113,7 +114,8 @@ impl AclParser {
         let parts: Vec<&str> = line.split(':').collect();
         let (word, who, letters) = match parts[..] {
             [word, letters] => (word, "", letters),
-            [word, who, letters] | [word, _, letters, who] => (word, who, letters),
+            [word, who, letters] => (word, who, letters),
+            [word, _name, letters, id] => (word, id, letters),
             _ => return Err(invalid()),
         };
 

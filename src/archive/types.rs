@@ -36,7 +36,7 @@ pub struct Start {
     pub path: String,
     /// The last log entry that the archive reflects.
     pub entry: u64,
-    /// Set in an increment, which contains only what the log entries after this one have changed.
+    /// Set in an increment, which contains only the changes of the log entries after `since`, up to `entry`.
     pub since: Option<u64>,
     /// A snapshot was saved, so the archive lacks the files that expire: snapshots leave these out. Earlier releases
     /// ignore this field, and the fields below.
@@ -146,7 +146,8 @@ impl Content {
     }
 
     /// The ranges of the file that a backup stores: the ranges of data, extended to whole blocks of the archive (512
-    /// bytes), because GNU tar expects each range to begin a new block. Ranges that then touch or overlap are joined.
+    /// bytes), because GNU tar expects each range to begin a new block. No range extends beyond the end of the file.
+    /// Ranges that then touch or overlap are joined, so one element of the result may span many blocks.
     pub fn blocks(&self) -> Vec<Segment> {
         let mut blocks: Vec<Segment> = Vec::new();
         for data in self.data() {

@@ -44,10 +44,10 @@ impl<'a> Writer<'a> {
     pub fn member(&mut self, member: &Member) -> io::Result<()> {
         let Encoded { header, records, long_names, map } = Encoded::of(member);
         if !records.is_empty() {
-            self.extended(flag::EXTENDED, &records)?;
+            self.auxiliary_header(flag::EXTENDED, &records)?;
         }
         for (flag, name) in long_names {
-            self.extended(flag, &[&name[..], b"\0"].concat())?;
+            self.auxiliary_header(flag, &[&name[..], b"\0"].concat())?;
         }
         self.write(&header.sealed())?;
         self.members += 1;
@@ -79,12 +79,12 @@ impl<'a> Writer<'a> {
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {
         let text = format!("{mark}{}", serde_json::to_string(value)?);
         let record = record::encode([PaxRecord { key: b"comment", value: text.as_bytes() }]);
-        self.extended(flag::GLOBAL, &record)
+        self.auxiliary_header(flag::GLOBAL, &record)
     }
 
     /// Write a header that is no member itself, and its data: records, or a long name in the format of GNU tar. The
     /// name and the mode in such a header are only conventional.
-    fn extended(&mut self, type_flag: u8, data: &[u8]) -> io::Result<()> {
+    fn auxiliary_header(&mut self, type_flag: u8, data: &[u8]) -> io::Result<()> {
         let is_pax = matches!(type_flag, flag::EXTENDED | flag::GLOBAL);
         let mut header = Header::new(type_flag);
         header.set_text(header::NAME, if is_pax { b"././@PaxHeader" } else { b"././@LongLink" });
@@ -142,7 +142,7 @@ impl Encoded {
     }
 
     /// Store a number in a field, or else in a record with this key.
-    fn set_number(&mut self, field: Field, key: &str, number: u64) {
+    fn set_number_or_record(&mut self, field: Field, key: &str, number: u64) {
         let fits = self.header.set_number(field, number);
         if !fits {
             self.add(key, number.to_string());
@@ -170,10 +170,10 @@ impl Encoded {
     /// Store the size and the holes of a file. For a file with holes, this may replace `name`, the path that goes into
     /// the member's header.
     fn set_content(&mut self, content: &Content, name: &mut Vec<u8>) {
-        let blocks = content.blocks();
-        let stored: u64 = blocks.iter().map(|block| block.length).sum();
-        if stored < content.size {
-            self.map = encode_map(&blocks, content.size);
+        let stored_ranges = content.blocks();
+        let stored_bytes: u64 = stored_ranges.iter().map(|range| range.length).sum();
+        if stored_bytes < content.size {
+            self.map = encode_map(&stored_ranges, content.size);
             self.add("GNU.sparse.major", "1");
             self.add("GNU.sparse.minor", "0");
             // A program that does not know this sparse format extracts the map and the data as one file. That garbled
@@ -186,24 +186,25 @@ impl Encoded {
             self.add("GNU.sparse.realsize", content.size.to_string());
         }
 
-        // The stored blocks may include zeros from holes. A comment then says exactly where the data is, so that keelfs
-        // can restore the same holes. If the comment would be too long, these zeros are restored as data.
-        if let Some(segments) = content.segments.as_ref().filter(|segments| **segments != blocks) {
-            let pieces: Vec<_> = segments.iter().map(|piece| format!("{},{}", piece.offset, piece.length)).collect();
-            let comment = format!("{PIECES}{}", pieces.join(","));
+        // The stored ranges are extended to whole blocks, so they may include zeros from holes. A comment then lists
+        // the exact ranges of the data, so that keelfs can restore the same holes. If the comment would be too long, it
+        // is left out, and these zeros are restored as data.
+        if let Some(exact_ranges) = content.segments.as_ref().filter(|exact| **exact != stored_ranges) {
+            let pairs: Vec<_> = exact_ranges.iter().map(|range| format!("{},{}", range.offset, range.length)).collect();
+            let comment = format!("{PIECES}{}", pairs.join(","));
             if comment.len() <= PIECES_BYTES_MAX {
                 self.add("comment", comment);
             }
         }
-        self.set_number(header::SIZE, "size", self.map.len() as u64 + stored);
+        self.set_number_or_record(header::SIZE, "size", self.map.len() as u64 + stored_bytes);
     }
 
     fn set_attributes(&mut self, member: &Member) {
         self.header.set_number(header::MODE, member.mode.into());
         // The field cannot hold a time before 1970 or a fraction of a second. The record `mtime` below can.
         self.header.set_number(header::MTIME, member.mtime.seconds.try_into().unwrap_or(0));
-        self.set_number(header::UID, "uid", member.uid.into());
-        self.set_number(header::GID, "gid", member.gid.into());
+        self.set_number_or_record(header::UID, "uid", member.uid.into());
+        self.set_number_or_record(header::GID, "gid", member.gid.into());
         // Even a hard link gets these records, because some programs apply the times of a link to its file again.
         self.add("mtime", record::time(member.mtime));
         self.add("atime", record::time(member.atime));
@@ -250,8 +251,8 @@ fn encode_map(segments: &[Segment], size: u64) -> Vec<u8> {
 }
 
 /// The value of the record `GNU.dumpdir`, in which a directory of an incremental backup lists its names. Each name
-/// follows a letter, `D` for a directory and otherwise `Y`, and ends with a NUL. Another NUL ends the list. The caller
-/// has sorted the names, as GNU tar expects.
+/// follows one of GNU tar's letters, `D` for a directory and otherwise `Y`, and ends with a NUL. Another NUL ends the
+/// list. The caller has sorted the names, as GNU tar expects.
 fn encode_names(names: &[ListedName]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for ListedName { name, is_directory } in names {
