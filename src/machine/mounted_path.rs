@@ -123,9 +123,10 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let (mut directory, mut rest) = last_directory(&local)?;
 
     // If the path ends in `link/` or in a mount point, its last name is not the file's name in the tree. Then the file
-    // itself takes the place of the directory. A slash makes the kernel follow a link, and `components` drops the
-    // slash.
-    let has_slash_after_link = !local.is_symlink() && local.components().as_path().is_symlink();
+    // itself takes the place of the directory. A trailing slash makes the kernel follow a link, so such a path is a
+    // link only without its slash.
+    let without_slash = local.components().as_path();
+    let has_slash_after_link = !local.is_symlink() && without_slash.is_symlink();
     if let Some(itself) = itself
         && (has_slash_after_link || mount_id(&itself) != mount_id(&directory))
     {
@@ -173,12 +174,14 @@ pub fn local_target(local: &Path) -> Option<Statx> {
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
     let mounts = mounts_with_origins()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
+    // A path of the tree does not name its cluster, so with mounts of several clusters it would be ambiguous.
     if mounts.iter().any(|mount| cluster(mount) != cluster(&mounts[0])) {
         return None;
     }
 
     let mut candidates = mounts.iter().filter_map(|mount| mount.local_path_of(path)).take(CANDIDATES_MAX);
-    // A candidate must lead back to the same path, and only its last name may be missing.
+    // A candidate may lead elsewhere, as when another mount covers it. So it must map back to the same path of the
+    // tree, and only its last name may be missing.
     let leads_back = |found: MountedPath| found.rest.iter().count() <= 1 && found.whole().as_ref() == Some(path);
     candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_back))
 }
@@ -212,6 +215,7 @@ pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
     })
 }
 
+/// The kernel's entries for all mounts in the namespace of this thread, of any file system.
 fn mounts() -> impl Iterator<Item = MountInfo> {
     MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
 }

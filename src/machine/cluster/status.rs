@@ -93,7 +93,13 @@ pub fn dead_mounts(cluster: &ClusterDir) -> Vec<(NodeId, PathBuf)> {
 }
 
 fn is_dead_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && probe::health(path) == Health::Dead
+    is_mounted_without_own_process(cluster, path) && probe::health(path) == Health::Dead
+}
+
+/// Whether there is a keelfs mount at this path, of any cluster, that no process of this cluster serves.
+fn is_mounted_without_own_process(cluster: &ClusterDir, path: &Path) -> bool {
+    let is_keelfs_mount = points::found(path) == Found::Ours;
+    is_keelfs_mount && mount_server(cluster, path).is_none()
 }
 
 /// What is wrong with one of the [`dead_mounts`].
@@ -110,5 +116,5 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
 /// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount has no process that
 /// would show its cluster, and counts as this cluster's own.
 pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && probe::health(path) != Health::Dead
+    is_mounted_without_own_process(cluster, path) && probe::health(path) != Health::Dead
 }

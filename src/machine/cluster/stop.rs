@@ -39,8 +39,8 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str
 /// Locks a node's data directory, and waits up to `limit` for that. `None`: the directory is missing, or cannot be
 /// locked although no process uses it.
 ///
-/// Fails if another process keeps the lock. Either the node's process does not end, or it was never told to end: a node
-/// is not recognized if it runs from another program file under another name.
+/// Fails if another process keeps the lock. Either the node's process does not end, or it was never told to end,
+/// because `server` has not found it. That happens if the node runs from a renamed copy of the keelfs program.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
     let data = cluster.data(node.id);
     let deadline = Instant::now() + limit;
@@ -89,7 +89,8 @@ pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
 /// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's
 /// mount is left alone.
 fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
-    if points::found(path) != Found::Ours {
+    let is_keelfs_mount = points::found(path) == Found::Ours;
+    if !is_keelfs_mount {
         // While nothing is mounted, keelfs keeps programs out of a mount point. Make it an ordinary directory again.
         points::reopen(path);
         return Ok(());
@@ -148,9 +149,12 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
         remove_if_there(&cluster.pid_file(node.id))?;
     }
 
+    // Only a cluster with TLS has created the directory of certificates. Otherwise a directory of that name is the
+    // user's own.
     if cluster.all_keys().exists() && cluster.config.tls {
         fs::remove_dir_all(cluster.all_keys()).context(|| format!("cannot delete {}", cluster.all_keys().display()))?;
     }
+    // Earlier releases may have left a copy of a damaged cluster.toml.
     remove_if_there(&cluster.damaged_file())?;
     remove_if_there(&cluster.config_file())?;
     match fs::remove_dir(&cluster.dir) {

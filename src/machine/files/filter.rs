@@ -73,7 +73,8 @@ pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     if bytes <= bytes_max as u64 {
         return Ok(());
     }
-    // An update has this lower limit only without `--rename`.
+    // The limit shows the kind of update: `STAGED_CONTENT_BYTES_MAX` applies without `--rename`, and a higher limit
+    // applies with that flag.
     let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
     let limit = size(bytes_max as u64);
     Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
@@ -88,6 +89,7 @@ fn in_memory(input: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
+/// Starts the command with a pipe for its output. The command gets `SIGTERM` if this process dies first.
 fn start(command: &mut Command, input: File) -> io::Result<Child> {
     let end_with_parent = || Ok(set_parent_process_death_signal(Some(Signal::TERM))?);
     // SAFETY: the closure only makes a system call.

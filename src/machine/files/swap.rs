@@ -78,11 +78,14 @@ impl Swap {
                 // The change is made now. But the caller takes some errnos as proof that nothing has changed. So later
                 // errors are wrapped by `Error::other`, which hides their errno.
                 if *is_permanent {
+                    // The buffer is empty, because only the existence of the attribute matters. Only `ENODATA` proves
+                    // that the file has inherited no expiry.
                     let may_expire = fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA);
                     if may_expire {
                         fsetxattr(&*file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
                     }
                 }
+                // As in `of_new`, the sync reports a change that write-behind has lost.
                 file.sync_all().map_err(io::Error::other)
             }
         }

@@ -81,6 +81,7 @@ enum AttemptError {
 impl From<io::Error> for AttemptError {
     fn from(why: io::Error) -> AttemptError {
         match why.raw_os_error() {
+            // A mount reports another version of the file by `EBUSY`, and a removed or replaced file by `ESTALE`.
             Some(libc::EBUSY | libc::ESTALE) => AttemptError::Conflict,
             _ => AttemptError::Unchanged(why),
         }
@@ -217,6 +218,7 @@ impl Update {
         };
         check_on_keelfs(&file, &self.path)?;
 
+        // This check starts afresh: it does not compare the command's run with those of earlier attempts.
         let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
         let new = self.filter(b"", &mut filter_check)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
@@ -249,6 +251,8 @@ impl Update {
     }
 
     fn swap(&self, mut swap: Swap) -> Result<(), AttemptError> {
+        // A draft needs a temporary name before it can be renamed. That does not touch the old file, so an error here
+        // never leaves the outcome unknown.
         if let Swap::Rename(draft) = &mut swap {
             draft.link()?;
         }
@@ -311,8 +315,9 @@ impl Update {
             ),
             _ => (Exit::Failed, plain(why)),
         };
-        let ends_with_hint = why.ends_with('?');
-        self.error(exit, &if ends_with_hint { why } else { format!("{why}; keelfs has changed nothing") })
+        // The message of `not_on_keelfs` may end in "did you mean PATH?", to which nothing is appended.
+        let ends_with_question = why.ends_with('?');
+        self.error(exit, &if ends_with_question { why } else { format!("{why}; keelfs has changed nothing") })
     }
 
     /// Whether the file is on a read-only mount, or in a snapshot.

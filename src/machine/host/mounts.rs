@@ -51,6 +51,7 @@ pub fn data_of_node() -> PathBuf {
 /// unrelated setting must not disturb. So it reads only the settings `data` and `tls`.
 pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
+    // The package's settings name a certificate directory even on machines without a certificate, so check for the key.
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
     Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
 }

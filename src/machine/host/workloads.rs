@@ -133,8 +133,11 @@ impl Workload {
     /// Whether the cgroup contains a process that keelfs must never kill.
     fn is_protected(&self) -> bool {
         let is_keelfs = |pid| [Service::AnyNode, Service::AnyMount].iter().any(|any| Daemon::open(pid, any).is_some());
-        // A process of another pid namespace is listed as 0.
-        self.all_processes().into_iter().any(|pid| pid <= 1 || pid == std::process::id() || is_keelfs(pid))
+        // The kernel lists a process outside our pid namespace as 0.
+        let is_foreign_or_init = |pid: u32| pid == 0 || pid == 1;
+        self.all_processes()
+            .into_iter()
+            .any(|pid| is_foreign_or_init(pid) || pid == std::process::id() || is_keelfs(pid))
     }
 }
 
@@ -303,9 +306,11 @@ pub fn mounts_of(pid: u32) -> Vec<DeviceUse> {
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
     // Volumes in `.snapshots` are left out, because there the kernel has other inode numbers than the cluster.
     let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
-    let MountTable(mut entries) = table_of(pid);
-    entries.retain(|entry| entry.device == device && !is_in_snapshots(entry));
-    let is_wanted = |volume: &DeviceUse| entries.iter().any(|entry| volume.mount_point.as_ref() == Some(&entry.path));
+    // The entries of the table are needed besides `mounts_of` below, because a `DeviceUse` lacks the mount's root.
+    let MountTable(mut wanted_entries) = table_of(pid);
+    wanted_entries.retain(|entry| entry.device == device && !is_in_snapshots(entry));
+    let is_wanted =
+        |volume: &DeviceUse| wanted_entries.iter().any(|entry| volume.mount_point.as_ref() == Some(&entry.path));
 
     // A volume inside another one is left out, because the lookup of its path would be a request to the mount.
     let mounts = mounts_of(pid);
@@ -340,6 +345,7 @@ pub fn files_of(pid: u32) -> Vec<DeviceUse> {
 fn mapping(pid: u32, line: &str) -> Option<(Device, PathBuf)> {
     let mut fields = line.split(' ');
     let (start, end) = fields.next()?.split_once('-')?;
+    // The permissions and the offset come before the device.
     let (major, minor) = fields.nth(2)?.split_once(':')?;
     let device = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
 

@@ -52,7 +52,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// An invitation that carries the certificate directory `keys`.
+    /// An invitation that carries the certificate directory `keys`. The caller sets `options` and `witness` afterwards.
     pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> ExitResult<Invitation> {
         let mut files = BTreeMap::new();
         for name in FILES {

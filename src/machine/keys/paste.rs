@@ -46,7 +46,7 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
         let count = rustix::io::read(stdin(), &mut buffer)?;
         bytes.extend(&buffer[..count]);
         // `Terminal::prepare` has turned off the special keys, so Ctrl-C and Ctrl-D arrive as ordinary bytes.
-        let has_end_key = terminal.is_some() && buffer.iter().any(|byte| END_KEYS.contains(byte));
+        let has_end_key = terminal.is_some() && buffer[..count].iter().any(|byte| END_KEYS.contains(byte));
         if count == 0 || has_end_key {
             break;
         }

@@ -25,6 +25,7 @@ pub struct Deadline(OwnedFd);
 
 impl Deadline {
     pub fn new() -> Result<Deadline> {
+        // The flag `CLOEXEC` is left out, because the guard must inherit the descriptor.
         Ok(Deadline(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::empty())?))
     }
 
@@ -45,7 +46,7 @@ impl Deadline {
         Ok(Deadline(timer))
     }
 
-    /// Sets the deadline, as time since the boot. With zero, no time is left.
+    /// Sets the deadline, as time since the boot. Zero disarms the timer, which then reports that no time is left.
     pub fn set(&self, since_boot: Duration) -> Result<()> {
         let it_value = since_boot.try_into().map_err(Error::other)?;
         let setting = Itimerspec { it_interval: Timespec::default(), it_value };

@@ -68,6 +68,7 @@ impl Job {
         job.deadline.share_with(&mut command);
         // This runs in the new process, before it executes the guard.
         let prepare = move || {
+            // The guard fetches its signals in a loop. They are blocked from the start, so that none ends the guard.
             mask_signals(libc::SIG_BLOCK)?;
             set_parent_process_death_signal(Some(KILL_ALL))?;
             // If the holder has died before the call above, no signal will come. So the guard must not start.
@@ -83,6 +84,8 @@ impl Job {
         }
         let guard = command.spawn()?;
         GUARD.store(guard.id() as i32, SeqCst);
+        // These handlers come only now, because a handler drops its signal while there is no guard. Until now, the
+        // caller's `PassedSignals` have collected these signals.
         for signal in PASSED {
             pass_from_now_on(signal)?;
         }
@@ -101,7 +104,8 @@ impl Job {
         self.set_deadline(Duration::ZERO)
     }
 
-    /// Sends a signal to the guard, and continues the guard in case it is stopped.
+    /// Sends a signal to the guard, and continues the guard in case it is stopped. After the guard's end, nothing is
+    /// sent, because `send` ignores the pid `NO_GUARD`.
     pub fn tell_guard(&self, signal: Signal) {
         HAS_SIGNALLED.store(true, SeqCst);
         send(GUARD.load(SeqCst), signal);

@@ -41,7 +41,8 @@ pub async fn supervise(
     let mut was_lost = false;
     loop {
         if let Some(code) = job.poll_exit_code() {
-            // If this process was suspended beyond the deadline, the guard has killed the command on its own.
+            // If this process was suspended beyond the deadline, the guard has killed the command on its own. This
+            // process survives its own timer if it is the first of a pid namespace (see the module `deadline`).
             was_lost |= since_boot() >= deadline;
             // A command that has failed or was interrupted may have abandoned changes that are still in flight. These
             // must not take effect when another process has the lock, so the cluster is told to refuse them.
@@ -53,7 +54,8 @@ pub async fn supervise(
             return if was_lost { Err(lock_lost(lock, path, "was stopped")) } else { Ok(code) };
         }
 
-        // Once the lock is lost, the command has been told to end, and a late renewal does not extend its time.
+        // Once the lock is lost, the command has been told to end, and a late renewal does not extend its time. But
+        // the deadline can still become earlier, if the locked file is removed, moved or replaced.
         deadline = if was_lost { deadline.min(lock.deadline()) } else { lock.deadline() };
         if !was_lost && lock.is_lost() {
             was_lost = true;
@@ -69,8 +71,8 @@ pub async fn supervise(
         timers_set.context(|| "cannot set a timer".into())?;
 
         tokio::select! {
-            // `Job::start` has installed handlers that pass signals on directly. So this branch is for a signal that
-            // arrived just before that.
+            // `Job::start` has replaced tokio's handlers by ones that pass signals on directly. So this branch is only
+            // for a signal that arrived before that.
             signal = signals.next() => job.tell_guard(signal),
             _ = child_events.recv() => {}
             () = tokio::time::sleep(CHECK_EVERY) => {}
@@ -89,7 +91,7 @@ fn lock_lost(lock: &Lock, path: &TreePath, what: &str) -> ExitError {
 }
 
 /// Listens for the signals that are passed to the command. A signal that this process was started to ignore, as by
-/// `nohup`, stays ignored, unless it is `SIGTERM`.
+/// `nohup`, stays ignored. The exception is `SIGTERM`, so that `keelfs lock` can always be asked to end.
 pub struct PassedSignals(Vec<(Signal, unix::Signal)>);
 
 impl PassedSignals {

@@ -21,7 +21,8 @@ pub enum MountProgress {
     Leaving(String),
     /// The serving process ends without a mount, for this reason.
     Failed(String),
-    /// A warning for the user. It is never sent to a node, whose build may not know this variant.
+    /// A warning for the user. The parent can also be a node, whose build may not know this variant. But a node gets
+    /// [`MountProgress::Mounted`] as its last report before any warning arises.
     Warning(String),
 }
 

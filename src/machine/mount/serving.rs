@@ -62,8 +62,9 @@ pub struct MountRequest<'a> {
 
 /// Mount at `dir`, and serve until a signal arrives or a user unmounts.
 ///
-/// `point` is the local directory under the mount. With `at_once`, that directory is *closed* after the attempt to
-/// mount: it becomes inaccessible, so that programs cannot write to the local disk while nothing is mounted.
+/// `point` is a handle to the local directory at `dir`, which the mount will hide. With `at_once`, that directory is
+/// *closed* after the attempt to mount: it becomes inaccessible, so that programs cannot write to the local disk while
+/// nothing is mounted.
 pub async fn serve(
     request: &MountRequest<'_>,
     dir: &Path,
@@ -90,7 +91,7 @@ pub async fn serve(
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
     let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
-    let whole_path = [&scope_path[..], request.export.path.as_bytes()].concat();
+    let path_in_whole_tree = [&scope_path[..], request.export.path.as_bytes()].concat();
 
     // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
@@ -107,6 +108,7 @@ pub async fn serve(
         parent.mounted()?;
         let tree = tokio::select! {
             tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
+            // The mount exists and has been reported, so a signal is now a normal end, and interrupts no attempt.
             () = signals.next() => return Ok(()),
             ended = unserved.ended() => return ended.context(what),
         };
@@ -121,7 +123,7 @@ pub async fn serve(
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
 
     // Tell other processes what this mount shows, and warn if another mount shows the same files.
-    let directory = MountedDirectory::new(tree.cluster, &whole_path, mounted.path());
+    let directory = MountedDirectory::new(tree.cluster, &path_in_whole_tree, mounted.path());
     let _announced = directory.announce();
     if let Some(overlap) = directory.warning() {
         parent.warn(overlap)?;
@@ -144,6 +146,7 @@ async fn start_serving(unserved: Unserved, tree: &MountedTree, path: &str, dir: 
     let root = tree.root;
     let path = path.to_owned();
     let runtime = tokio::runtime::Handle::current();
+    // This process serves no other mount, so the option `memory` may limit the whole process.
     let unserved = unserved.owning_process();
     let mounted = tokio::task::spawn_blocking(move || unserved.serve_path(proxy, (root, path.as_bytes()), runtime));
     mounted.await.context(what)?.context(what)
@@ -164,6 +167,7 @@ fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> 
     let needs_record = options.restart && rustix::process::geteuid().is_root();
     let is_in_our_namespace = namespace.is_ours();
     let unserved = Unserved::mount(dir, options, namespace)?;
+    // `record` looks the mount up in this thread's table of mounts, which lacks the mounts of other namespaces.
     let recorded = if is_in_our_namespace { dead_mounts::record(dir) } else { Ok(()) };
     if needs_record && let Err(why) = recorded {
         tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
@@ -361,6 +365,7 @@ impl Cluster<'_> {
                 Ok(tree) => return Ok(tree),
                 Err(why) => retries.report(why, parent)?,
             }
+            // The cluster gets at least the time of one full attempt, before a mount is served without a majority.
             if retries.started.elapsed() >= ATTEMPT_TIMEOUT
                 && let Some(tree) = self.without_majority().await
             {
@@ -399,6 +404,7 @@ impl Cluster<'_> {
     /// One attempt to reach the cluster.
     async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
         let remote = self.look_up().await?;
+        // The addresses may lead to nodes of several clusters, of which `remote` must use only one.
         remote.choose_cluster().await?;
         // Keep to the cluster that responds now, even if another cluster responds at these addresses later.
         let remote = remote.pinned().await?;
@@ -411,6 +417,7 @@ impl Cluster<'_> {
         let Export { nodes, path } = self.request.export;
         let proxy = self.proxy(&remote);
         let cluster = remote.cluster().await?;
+        // With `at_once`, the mount is in the kernel already, where programs may be waiting for it.
         let is_awaited = self.request.parent_waits || self.request.at_once;
         if path == "/" && !is_awaited {
             return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });

@@ -56,6 +56,7 @@ pub fn run_node(
 
         // Lock the data directory and bind the ports, but do not start the node yet.
         let claim = Claim::new(options).await?.with_rewriting(rewriting);
+        // The threads that write the log outlive the node, so the lock must not be released when the node is dropped.
         claim.lock_until_exit();
         if let Some(mount) = mount {
             let started = Arc::new(Notify::new());
@@ -74,11 +75,12 @@ pub fn run_node(
 
     let is_removed = DataDirectory::is_removed(&data);
     if is_removed && ended.is_ok() {
-        // A node that was removed while it was down learns of that at its start. systemd takes a service that ends
-        // before it is ready for a failed one.
+        // A node that was removed while it was down learns of that at its start, and ends before it is ready. systemd
+        // would count that as a failure of the service, so readiness is reported now.
         notify::ready();
     }
-    // The directory under the mount is inaccessible to programs. A removed node makes it accessible again.
+    // The directory under the mount is inaccessible to programs. A removed node makes it accessible again. Any other
+    // node only logs that its mount stays.
     if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
@@ -91,7 +93,10 @@ pub fn run_node(
 /// far ahead. systemd would never start a failed node again, so under systemd the node waits until the certificate or
 /// the clock is corrected. Without systemd, an expired certificate is an error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
-    let is_worth_waiting = |why| notify::is_wanted() || why != DateError::Expired;
+    let is_worth_waiting = |date_error| {
+        let is_under_systemd = notify::is_wanted();
+        is_under_systemd || date_error != DateError::Expired
+    };
     let mut why = match Keys::load(directory) {
         Ok(keys) => return Ok(keys),
         Err(why) if why.date_error().is_some_and(is_worth_waiting) => why,

@@ -15,8 +15,9 @@ use rustix::fs::Mode;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
-/// The umask of this process. umask(2) can read the mask only by setting another one for a moment, which would affect
-/// other threads. So the mask is read only once.
+/// The umask of this process. umask(2) can read the mask only by setting another one for a moment, which affects the
+/// files that other threads create in that moment. So the mask is read only once, and the temporary mask is a strict
+/// one, which keeps such files private.
 pub fn umask() -> u32 {
     static MASK: LazyLock<u32> = LazyLock::new(|| {
         let mask = rustix::process::umask(Mode::from_raw_mode(0o077));

@@ -18,14 +18,16 @@ pub fn block_on<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T>
 
 /// Like [`block_on`], for a node or a mount, whose tasks share one thread. A change passes through a dozen tasks. On
 /// several threads, these tasks would spend longer on waking each other than on their work. Disk I/O and long
-/// computations still run on other threads.
+/// computations still run on other threads. The user can ask for more threads with `TOKIO_WORKER_THREADS`.
 pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
+    // Even one thread needs the multi-threaded runtime, because the other kind does not support `block_in_place`.
     let mut builder = Builder::new_multi_thread();
     if std::env::var_os(THREADS_VARIABLE).is_none() {
         builder.worker_threads(1);
     }
 
-    // A task that blocks this thread delays all other tasks. `stalls` detects that, and must know the thread.
+    // A task that blocks the shared thread delays all other tasks. `stalls` detects that, and must know the thread.
+    // `block_in_place` hands the tasks to another thread, so the thread is marked each time it wakes up to run tasks.
     builder.on_thread_unpark(|| stalls::set_runs_tasks(true));
     complete(&mut builder, async {
         tokio::spawn(stalls::measure());

@@ -108,10 +108,12 @@ impl Machine {
             self.mount = Some(mount);
         }
 
-        // `-o` replaces the options, unless it names only options that are set already, or that may be added later.
+        // `-o` replaces the whole list of options if it names any option that is neither set already nor addable. On a
+        // machine that is set up already, the missing options for containers are addable: they extend the list below.
         let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
-        let is_compatible = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
-        if !choices.options.iter().all(is_compatible) {
+        let is_set_or_addable = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
+        let replaces_options = !choices.options.iter().all(is_set_or_addable);
+        if replaces_options {
             self.change("options", choices.options.clone().into(), is_new && self.options.is_empty())?;
             self.options = choices.options.clone();
         }
@@ -183,6 +185,7 @@ impl Machine {
     /// Creates the mount point, and writes the changed settings. Call this only after all checks have passed, because a
     /// later setup cannot change saved settings by other flags.
     pub fn save(&self) -> ExitResult {
+        // If something is mounted there, the directory exists, and a dead mount would fail the attempt to create it.
         if let Some(mount) = &self.mount
             && points::found(mount) == Found::Nothing
         {

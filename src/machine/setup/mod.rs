@@ -57,7 +57,8 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let node = machine.node()?.map(|own| own.node);
-    // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`.
+    // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`, where
+    // the requested options for containers must still be added.
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
         None => client::add_container_options(&|option| machine.is_asked_for(option, choices))?,
@@ -67,6 +68,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let tolerance = bring_up_with_progress(machine, node, choices.timeout).await?;
+    // The tolerance is unknown only for a node that no service has started.
     let is_running = tolerance.is_some();
     if is_running
         && let Some(invitation) = invitation
@@ -165,15 +167,17 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
     let remote = machine.remote(deadline - Instant::now())?;
     let tolerance = loop {
         let roster = remote.roster().await?;
+        // A client has no entry in the list of members, and so waits only for the cluster.
         let own = node.and_then(|node| roster.nodes.get(&node));
         let is_ready = own.is_none_or(|own| {
             let has_final_role = own.voter || own.member.becomes == TargetRole::Learner;
             let is_silent = own.answers == Some(false);
             !is_silent && has_final_role
         });
+        let are_voters_changing = roster.changing;
         // Only the leader's list of the members has a failure tolerance, so `Some` shows that there is a leader.
         if is_ready
-            && !roster.changing
+            && !are_voters_changing
             && let Some(tolerance) = roster.failure_tolerance()
         {
             // The leader counts each voter that responds. Count only those that also report no fault.
