@@ -67,27 +67,28 @@ pub fn raw(bytes: &[u8]) -> ExitResult<bool> {
 /// terminal.
 pub struct Progress {
     /// Whether a line was printed, and so must be erased at the end.
-    shown: bool,
+    has_printed: bool,
     /// When [`Progress::count`] last showed a line.
-    counted: Instant,
+    last_count_at: Instant,
 }
 
 impl Progress {
     pub fn new() -> Progress {
-        Progress { shown: false, counted: Instant::now() }
+        Progress { has_printed: false, last_count_at: Instant::now() }
     }
 
-    /// Show how far a backup or a restore is, a few times a second.
+    /// Show how far a backup or a restore is, a few times a second. `doing` names the activity, and `names` is the
+    /// number of files, directories and links so far.
     pub fn count(&mut self, doing: &str, names: u64, bytes: u64) {
-        if self.counted.elapsed() >= COUNT_INTERVAL {
-            self.counted = Instant::now();
+        if self.last_count_at.elapsed() >= COUNT_INTERVAL {
+            self.last_count_at = Instant::now();
             self.show(&format!("{doing}: {names} names, {}", size(bytes)));
         }
     }
 
     pub fn show(&mut self, line: &str) {
         if stderr().is_terminal() {
-            self.shown = true;
+            self.has_printed = true;
             let _ = write!(stderr(), "{ERASE_LINE}{line}").and_then(|()| stderr().flush());
         }
     }
@@ -95,7 +96,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.shown {
+        if self.has_printed {
             let _ = write!(stderr(), "{ERASE_LINE}").and_then(|()| stderr().flush());
         }
     }

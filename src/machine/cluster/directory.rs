@@ -227,6 +227,7 @@ impl ClusterDir {
     }
 
     /// The selected nodes, each once, in the order of `cluster.toml`. `leader` is the present leader, if there is one.
+    /// A node that was removed from the membership is not part of `all`, but can still be selected by its id.
     pub fn chosen(&self, which: &[NodeSelection], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
         for selection in which {
@@ -246,9 +247,9 @@ impl ClusterDir {
     }
 }
 
-/// Makes a mount point absolute, as the kernel's table of mounts will show it. Its directories may not exist yet, so
-/// `.` and `..` are resolved here, without asking the kernel.
+/// Makes a mount point absolute, as the kernel's table of mounts will show it. `relative` starts at `dir`.
 fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
+    // The directories on the way may not exist yet, so `.` and `..` are resolved without asking the kernel.
     let mut path = dir.to_owned();
     for component in relative.components() {
         if component == Component::ParentDir {
@@ -257,6 +258,7 @@ fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
             path.push(component);
         }
     }
+    // Resolve symbolic links too. That fails if the parent directory is missing, and then the path stays as it is.
     points::absolute(&path).unwrap_or(path)
 }
 
@@ -282,7 +284,7 @@ fn advice(dir: &Path) -> String {
 /// Why `cluster.toml` cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Unusable {
-    /// Written by a later build, in this format.
+    /// The file has this format instead of [`FORMAT`]. There is no earlier format, so a later build has written it.
     Later(u32),
     Damaged(String),
 }

@@ -102,6 +102,7 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
         if wanted.get(&node.id) == Some(path) {
             continue;
         }
+        // `Found::Ours` is any keelfs mount. One that another cluster or a user has made is no obstacle.
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `{}` first",
@@ -187,8 +188,8 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
 }
 
 fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
-    let dead: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
-    for node in &dead {
+    let stopped: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
+    for node in &stopped {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
         if let Some(address) = node.cs733 {
             ports::check_free(address, "another --cs733-base-port in a new cluster")?;
@@ -200,7 +201,7 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
 
     let deadline = Instant::now() + timeout;
     let mut started_nodes = Vec::new();
-    for node in dead {
+    for node in stopped {
         started_nodes.push(start_node(cluster, node)?);
     }
     wait_for(cluster, &mut started_nodes, deadline, |reports| unready_nodes(nodes, reports))?;
@@ -222,6 +223,7 @@ fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
     if error.exit == Exit::Unavailable {
         return error;
     }
+    // The option `defaults` sets nothing. It serves to replace the saved options.
     let (goal, arguments) = if error.message.contains(FORBIDDEN_FILE_SYSTEM) {
         let nodes = cluster.nodes().filter(|node| node.mount.is_some());
         let mounts: Vec<_> = nodes.map(|node| format!("--mount {}=\"$(mktemp -d)\"", node.id)).collect();
@@ -241,6 +243,7 @@ fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
 
 fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<StartedProcess> {
     let data = cluster.data(node.id);
+    // With `--own-session`, the node detaches from the terminal.
     let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
     argv.push(data.as_os_str());
     let cs733 = node.cs733.map(|address| address.to_string());
@@ -323,7 +326,9 @@ fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let has_leader = leader(reports).is_some();
     let mut unready = Vec::new();
     for node in nodes {
+        // A node that was removed from the membership has no report, and is not waited for.
         let Some(report) = reports.iter().find(|report| report.id == node.id) else { continue };
+        // A node may still name a leader that has stopped. So some node must also report that it leads.
         let knows_leader = has_leader && report.leader.is_some();
         let what = if !report.responds() {
             "does not respond"

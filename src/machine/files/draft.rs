@@ -63,8 +63,9 @@ impl Draft {
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
-        // With write-behind, setting this attribute also sends the queued writes of the draft to the cluster. The
-        // rename fails if the old file changes in any way after those writes, so its metadata is read only afterwards.
+        // The cluster refuses the rename if the old file has changed at all, as by a `chmod`, after the draft's last
+        // write. So no change is missed if the old file's metadata is read after the cluster has that write. A mount
+        // with write-behind may still have the write in its queue, but sends the queue when this attribute is set.
         set(&file, "keelfs.replace-if", &version.to_string())?;
 
         let info = info_of(old)?;
@@ -76,6 +77,7 @@ impl Draft {
         if metadata.nlink() > 1 {
             return Err(cannot_rename("its other hard links would keep the old content"));
         }
+        // In a folder for temporary files, a lock keeps the old file from expiring. The draft would not have that lock.
         let is_kept_by_lock = info.expires_inside && !info.locks.is_empty();
         if info.ephemeral.is_some() || is_kept_by_lock {
             return Err(cannot_rename("its lifetime depends on a session or a lock, which a new file would not have"));
@@ -127,6 +129,7 @@ fn follow_links(path: &Path) -> PathBuf {
     let mut target = path.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(next) = target.read_link() else { break };
+        // A relative link starts at the link's directory. An absolute link replaces the whole path.
         target = target.with_file_name(next);
     }
     target
@@ -154,14 +157,16 @@ fn info_of(file: &File) -> io::Result<Info> {
 /// because nobody could run the new file while it is open for writing.
 fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
+    // A file is in another mount than its directory only if the file itself is mounted there, as by a bind mount.
     if mount_id(&directory) != mount_id(old) {
         return Err(cannot_rename("it is a mount point"));
     }
     check_unchanged(old, version)?;
 
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    // For now, the owner must be able to read and write the draft. `copy_attributes` sets the final mode.
-    let mode = Mode::from(old.metadata()?.mode() & 0o777 | 0o600);
+    // Begin with the old file's permissions, without special bits such as set-user-ID. For now, the owner must also be
+    // able to read and write the draft. `copy_attributes` sets the final mode.
+    let mode = Mode::from((old.metadata()?.mode() & 0o777) | 0o600);
     let mut file = match rustix::fs::openat(&directory, ".", flags, mode) {
         Err(Errno::ACCESS) => return Err(cannot_rename("you may not create a file in its directory")),
         opened => File::from(opened?),
@@ -218,6 +223,7 @@ fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> 
 /// If the caller may not copy a property of the old file, turns that error into advice. `what` names the property.
 fn explain_refusal(what: &str, result: io::Result<()>) -> io::Result<()> {
     match result {
+        // The kernel returns `EINVAL` for a user or group that has no id in the caller's user namespace.
         Err(why) if matches!(why.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => {
             Err(cannot_rename(&format!("cannot give its {what} to a new file: {}", plain(&why))))
         }

@@ -1,9 +1,12 @@
 //! Work on files through a mount, as any program could do it: with the caller's permissions, and without a certificate.
 //!
-//! Two subcommands work this way: `keelfs sync`, and `keelfs update`, which the other modules here serve. For example,
-//! `keelfs update FILE -- sed s/a/b/` reads the file and its version, runs `sed` (`filter`), checks that the command
-//! has acted as a filter (`refusals`, `unread`), and stores the output if the version is still the same (`swap`; with
-//! `--rename`, `draft`).
+//! Two subcommands work this way: `keelfs sync` and `keelfs update`. Each has the module of its name, and all other
+//! modules here serve `keelfs update`. For example, `keelfs update FILE -- sed s/a/b/` takes these steps:
+//!
+//! 1. It reads the file and its version.
+//! 2. The module `filter` runs `sed`.
+//! 3. The modules `refusals` and `unread` check that the command has acted as a filter.
+//! 4. The module `swap`, or `draft` with `--rename`, stores the output if the version is still the same.
 //!
 //! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local
 //! file system would simply store such an attribute, and the step would seem to succeed. So the code uses the alias
@@ -37,7 +40,7 @@ fn check_on_keelfs(file: &File, path: &Path) -> io::Result<()> {
     if is_on_keelfs(file)? { Ok(()) } else { Err(not_on_keelfs(path)) }
 }
 
-/// Whether the path, which need not exist, is certainly in no mount of keelfs.
+/// Whether the path, which need not exist, is certainly in no mount of keelfs. `false` if the lookup fails or is slow.
 fn is_outside_mounts(path: &Path) -> bool {
     matches!(MountedPath::find(path, HINT_TIME), Ok(None))
 }

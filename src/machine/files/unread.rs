@@ -30,9 +30,10 @@ pub struct UnreadInput {
     /// The path of the file, for messages.
     file: String,
     ask: Ask,
-    /// Whether a person has typed the command in a shell, and so can be asked.
+    /// Whether a person has typed the command in a shell, and so can be asked. By this, the update chooses between
+    /// [`UnreadInput::confirm`] and [`UnreadInput::warn_once`].
     pub is_typed: bool,
-    /// How long the update has waited for answers.
+    /// How long the update has waited for the person's answers. The update leaves this out of its elapsed time.
     pub waited: Duration,
     /// The description of the latest output that the person has accepted.
     accepted: Option<String>,
@@ -109,9 +110,10 @@ fn is_typed() -> Option<bool> {
         // loop goes on to ask whether the wrapper was typed.
         if !WRAPPERS.contains(&parent.comm.as_str()) {
             let leads_group = command.pgrp == command.pid;
-            let has_terminal = command.tpgid == command.pid;
+            // `tpgid` is the process group in the foreground of the command's terminal.
+            let is_in_foreground = command.tpgid == command.pid;
             let leads_session = command.session == command.pid;
-            return Some(leads_group && has_terminal && !leads_session);
+            return Some(leads_group && is_in_foreground && !leads_session);
         }
         command = parent;
     }

@@ -17,7 +17,7 @@ pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// Whether systemd runs, and the service of the node is installed.
+/// Whether systemd runs, and the service of the node is installed: by the package, or by hand below `/etc`.
 pub fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
@@ -36,11 +36,12 @@ pub fn disable_node() -> ExitResult {
     run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
 }
 
-/// Starts a timer now, and at each boot.
+/// Starts a timer now, and at each boot. That includes a reload of systemd, hence the longer time limit.
 pub fn enable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
 
+/// Undoes [`enable`].
 pub fn disable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "disable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// How long to wait for the successor of a task. Swarm plans one as soon as it learns that the task has ended.
 const PLANNING_SECONDS: u32 = 10;
 
-/// Whether fewer tasks run than the service asks for.
+/// Whether the number of running tasks differs from the number that the service asks for. A surplus counts too.
 pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
     let services = Engine::Docker.ask(&["service", "ls", "--format={{.Name}} {{.Replicas}}"])?;
     Ok(services.lines().any(|line| {
@@ -35,6 +35,7 @@ pub fn replace(task: &Container, service: &str) -> ExitResult {
     // The container of a task is named like `web.1.ID`. A successor has the same *slot*, `web.1`, and another id.
     let (slot, id) = task.name.rsplit_once('.').unwrap_or_default();
     let is_successor = |line: &str| line.split_once(' ').is_some_and(|(name, other)| name == slot && other != id);
+    // Swarm wants a successor to be `ready` during the restart delay, and `running` afterwards. Either state matches.
     let filters = ["--filter=desired-state=running", "--filter=desired-state=ready"];
     let list_tasks = [&["service", "ps", "--no-trunc", "--format={{.Name}} {{.ID}}", service][..], &filters].concat();
     for _ in 0..PLANNING_SECONDS {
@@ -43,5 +44,6 @@ pub fn replace(task: &Container, service: &str) -> ExitResult {
         }
         std::thread::sleep(Duration::from_secs(1));
     }
+    // `--no-resolve-image` keeps Docker from asking the registry for the image, so the service keeps its present one.
     Engine::Docker.ask(&["service", "update", "--force", "--detach", "--no-resolve-image", service]).map(drop)
 }

@@ -97,6 +97,7 @@ impl StagingDirectory {
         // An error can be ignored here: if a leftover directory stays, the creation below fails.
         let _ = fs::remove_dir_all(parent.join(STAGING_NAME));
         let mut builder = tempfile::Builder::new();
+        // Without random bytes, the prefix is the whole name.
         builder.prefix(STAGING_NAME).rand_bytes(0).permissions(Permissions::from_mode(0o700));
         let directory = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
         Ok(StagingDirectory {
@@ -130,12 +131,13 @@ pub fn record(authority: &Path, name: &str, keys: &Path) -> ExitResult<PathBuf> 
 }
 
 fn write_record(authority: &Path, name: &str, keys: &Path) -> io::Result<PathBuf> {
-    let all = authority.join(INVITED);
-    let directory = all.join(name);
+    let invited = authority.join(INVITED);
+    let directory = invited.join(name);
     let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
     fs::create_dir_all(&directory)?;
     durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
+    // Both directories above the file may have just been created, so their names must become durable too.
     durable::sync_name(&directory)?;
-    durable::sync_name(&all)?;
+    durable::sync_name(&invited)?;
     Ok(file)
 }

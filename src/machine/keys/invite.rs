@@ -30,9 +30,12 @@ pub async fn create(
     // other processes from using the same temporary directory, or choosing the same name.
     let directory = authority.directory();
     let lock = durable::lock(directory).context(|| format!("cannot use {}", directory.display()))?;
+    // The staging directory is created beside the given path, and so inside the CA's directory. It is never renamed to
+    // that path, so the name `keys` does not matter.
     let staged = StagingDirectory::of(&directory.join("keys"))?;
     let name = name.unwrap_or_else(|| authority.unused_name(&registry.ledger));
-    let certificate = authority.issue(&name, role, limit, staged.path())?;
+    // `issue` returns the path of the CA's own copy of the certificate, which outlives the staging directory.
+    let recorded_copy = authority.issue(&name, role, limit, staged.path())?;
     let mut invitation = Invitation::new(cluster, nodes, staged.path())?;
 
     // This process may now wait for long, for a node or for the reader of its output. Meanwhile the new private key
@@ -43,7 +46,7 @@ pub async fn create(
     // A certificate is *tracked* if all nodes record its uses from the start, so that the ledger can show that it is
     // unused. Nodes of earlier releases record no uses.
     let is_tracked = !registry.has_old_nodes();
-    registry.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
+    registry.record(&name, invitation_entry(&name, &recorded_copy, is_tracked)?).await;
 
     // The cluster may have other CAs besides this one, so the new machine must trust all that this machine trusts.
     if let Some(keys) = remote.keys() {

@@ -63,7 +63,8 @@ impl Registry {
         Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
     }
 
-    /// What the nodes know, together with the CA if this machine has it.
+    /// What the nodes know, together with the CA if this machine has it. A cluster without certificates has no ledger,
+    /// so the CA is then the only source, and must exist.
     pub async fn of_cluster(remote: &Remote, authority: &Authority<'_>) -> ExitResult<Registry> {
         let Some(mut registry) = Registry::of_nodes(remote).await? else {
             return Registry::of_authority(authority).await;
@@ -76,8 +77,8 @@ impl Registry {
 
     /// Adds the revocations and invitations in the CA's directory to the merged ledger, and sends them to the nodes.
     pub async fn import(&mut self, authority: &Authority<'_>) -> ExitResult {
-        let own = ledger_of(authority.directory())?;
-        if !own.shares_authority(&self.ledger) {
+        let authority_ledger = ledger_of(authority.directory())?;
+        if !authority_ledger.shares_authority(&self.ledger) {
             return Err(ExitError::failed(format!(
                 "the cluster does not trust the CA in {}: name the right one with --authority, or introduce \
                  this one (docs/keys.md)",
@@ -85,7 +86,7 @@ impl Registry {
             )));
         }
 
-        for list in own.entries(LedgerPart::Revocations) {
+        for list in authority_ledger.entries(LedgerPart::Revocations) {
             // The merged ledger includes this machine's own files, so the nodes may lack a list that the ledger has
             // already. Therefore each list is sent, new or not.
             self.send_to_all(&list).await;

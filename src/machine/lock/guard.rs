@@ -158,6 +158,9 @@ fn kill_group_on_event(end: RawFd, group: i32) -> Result<()> {
 /// Creates a process group for the command to join, and returns its id. The group's leader is a child that ends at
 /// once, because the command must not be the leader: if the command is setsid(1) and leads a group, it forks, and does
 /// not wait for its program.
+///
+/// The ended leader keeps the group in existence, because the guard collects that child only after the command has
+/// joined.
 fn new_group() -> Result<i32> {
     // SAFETY: the child only ends.
     let leader = unsafe { libc::fork() };
@@ -176,6 +179,7 @@ impl Guard {
         let mut looked_for_daemons = Instant::now();
         loop {
             // Wait for one signal, and then handle the other pending ones without waiting.
+            // Wake up at the deadline. Once the killing has begun, a passed deadline would make this loop spin.
             let mut pause = if self.is_killing { PAUSE } else { PAUSE.min(deadline.time_left()) };
             while let Some(signal) = next_signal(pause) {
                 self.handle_signal(&signal);
@@ -230,7 +234,8 @@ impl Guard {
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
                 self.keep_sids();
-                // Other senders, such as systemd, signal all processes themselves, so their signals are not passed on.
+                // Pass on the signals of the holder. The first process may also signal its parent, which it takes for
+                // `keelfs lock`. Other senders, such as systemd, signal all processes themselves.
                 if sender == self.holder_pid || sender == self.first_process {
                     // A terminal signals its whole foreground group. But `SIGHUP` may go only to the session's leader.
                     let has_reached_group = is_of_terminal && signal != Signal::HUP;
@@ -250,6 +255,8 @@ impl Guard {
         let receivers = if self.exit_code.is_none() { vec![self.first_process] } else { self.orphans() };
         send_once(receivers, signal, &mut told);
 
+        // After a Ctrl-C, the terminal has already signalled the programs in the foreground. So only a `SIGINT` from
+        // another sender must later be passed on to the orphans, like a `SIGTERM`.
         let asks_to_end = signal == Signal::TERM || (signal == Signal::INT && !has_reached_group);
         if asks_to_end {
             self.end_request = Some(EndRequest { signal, told });
@@ -303,7 +310,8 @@ impl Guard {
         descendants(|pid| !self.daemon_sids.contains(&sid_of(pid)))
     }
 
-    /// The command's processes that are children of the guard. Call this only when the first process has ended.
+    /// The command's processes that are children of the guard. Call this only when the first process has ended: that
+    /// process is a child of the guard too, but no orphan.
     fn orphans(&self) -> Vec<i32> {
         let processes = self.command_processes();
         processes.iter().filter(|process| process.parent == own_pid()).map(|process| process.pid).collect()
@@ -321,6 +329,8 @@ impl Guard {
             let sid = sid_of(pid);
             let cannot_be_daemon =
                 self.is_lost || pid == self.first_process || sid == own_sid() || self.kept_sids.contains(&sid);
+            // Only an orphan can begin a daemon. A process whose parent is not the guard is awaited if its parent is,
+            // because `descendants` leaves out all processes below one that does not count.
             let is_no_orphan = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
             !self.daemon_sids.contains(&sid) && (cannot_be_daemon || is_no_orphan())
         })
@@ -369,7 +379,8 @@ impl Guard {
 
         for Process { pid, group, stopped_by, .. } in processes {
             let Some(signal) = stopped_by else { continue };
-            // A `SIGSTOP` that the terminal has not caused, as from `kill -STOP`, is left in effect.
+            // A `SIGSTOP` that the terminal has not caused, as from `kill -STOP`, is left in effect. The guard can tell
+            // the cause only for the holder's group, because `was_suspended` says nothing about other groups.
             let is_stopped_on_purpose = signal == libc::SIGSTOP && !self.was_suspended && group == self.holders_group;
             if is_stopped_on_purpose {
                 continue;

@@ -54,7 +54,9 @@ pub fn absolute(path: &Path) -> ExitResult<PathBuf> {
     };
     let at = parent.canonicalize().context(what)?.join(name);
     match found(&at) {
+        // The last name may be a symlink too. If it does not exist, the path stays as it is.
         Found::Nothing => Ok(at.canonicalize().unwrap_or(at)),
+        // A mount point is no symlink, so the mount need not be accessed.
         Found::Ours | Found::Foreign => Ok(at),
     }
 }
@@ -157,6 +159,7 @@ pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult 
 /// Like [`release`], but the mount first sends its last changes, unless `is_lazy`. If that takes too long, nothing is
 /// unmounted. If the mount has lost changes (EIO), it is unmounted, and then this fails too.
 pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> ExitResult {
+    // Only two errors of the sync matter below: ETIMEDOUT and EIO. After any other error, the unmount simply proceeds.
     let sync_errno = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
     if sync_errno == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
@@ -206,8 +209,8 @@ pub fn reopen(path: &Path) {
 
 /// Unmount, and leave the directory as it is.
 pub fn detach(path: &Path, how: Unmount) -> ExitResult {
-    // Programs may keep the mount after a lazy unmount. To find them later, keelfs needs a record of the mount's
-    // device.
+    // After a lazy unmount, programs may still hold the mount, but the kernel's table no longer lists it. To find those
+    // programs later, keelfs needs a record of the mount's device. Mounts of earlier releases have left no such record.
     dead_mounts::record_if_unknown(path);
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }

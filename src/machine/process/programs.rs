@@ -34,19 +34,19 @@ pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Opt
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let what = || format!("cannot run `{line}`");
 
-    let output = memory_file().context(what)?;
-    let errors = memory_file().context(what)?;
+    let stdout = memory_file().context(what)?;
+    let stderr = memory_file().context(what)?;
     command.stdin(Stdio::null()).process_group(0);
     // With this variable, systemctl and Podman would send their notifications in the name of this process's service.
     command.env_remove("NOTIFY_SOCKET");
-    command.stdout(output.try_clone().context(what)?).stderr(errors.try_clone().context(what)?);
+    command.stdout(stdout.try_clone().context(what)?).stderr(stderr.try_clone().context(what)?);
 
     let mut child = command.spawn().context(what)?;
     match wait(&mut child, limit).context(what)? {
         Some(status) => {
-            let error_if_failed = ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?));
-            let failure = if status.success() { None } else { Some(error_if_failed) };
-            Ok((text_of(output).context(what)?, failure))
+            let complaint = text_of(stderr).context(what)?;
+            let failure = (!status.success()).then(|| ExitError::failed(format!("`{line}` has failed: {complaint}")));
+            Ok((text_of(stdout).context(what)?, failure))
         }
         None => {
             child.kill().context(what)?;

@@ -105,6 +105,7 @@ impl Log {
                 let file = OpenOptions::new().create(true).append(true).open(path).context(what)?;
                 Ok(command.stderr(file))
             }
+            // The `LogWriter` opens this file too. Standard error adds what bypasses the writer, such as a panic.
             Log::Own(path) => Ok(command.stderr(open(path).context(what)?)),
         }
     }
@@ -197,7 +198,8 @@ impl LogWriter {
         Ok(LogWriter::File(Mutex::new(open(path).context(|| format!("cannot write {}", path.display()))?)))
     }
 
-    /// Whether lines must begin with a priority and have no time.
+    /// Whether the lines go to syslog. Then the caller must begin each with a priority such as `<6>`, and leave out
+    /// the time, which syslog adds.
     pub fn is_syslog(&self) -> bool {
         matches!(self, LogWriter::Syslog)
     }
@@ -227,6 +229,7 @@ fn to_syslog(line: &[u8]) {
         [b'<', digit @ b'0'..=b'7', b'>', text @ ..] => (i32::from(digit - b'0'), text),
         text => (libc::LOG_INFO, text),
     };
+    // A C string cannot contain NUL bytes.
     let text: Vec<u8> = text.trim_ascii_end().iter().copied().filter(|byte| *byte != 0).collect();
     if let Ok(text) = CString::new(text) {
         // SAFETY: the format takes one string, and `text` ends with NUL.

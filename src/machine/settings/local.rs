@@ -52,10 +52,11 @@ impl Local {
     /// variable.
     pub fn keys(&self, named: Option<&Path>) -> Option<PathBuf> {
         let has_variable = std::env::var_os(KEYS_VARIABLE).is_some_and(|text| !text.is_empty());
-        // The settings of the package name a directory even on machines without a certificate, so check for the key.
         let configured = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
-        let own = configured.filter(|keys| !has_variable && File::open(keys.join("key.pem")).is_ok());
-        named.or(own).map(Path::to_owned)
+        // The settings of the package name a directory even on machines without a certificate, so check for the key.
+        let has_key = |keys: &Path| File::open(keys.join("key.pem")).is_ok();
+        let from_settings = configured.filter(|keys| !has_variable && has_key(keys));
+        named.or(from_settings).map(Path::to_owned)
     }
 
     /// The certificate directory of this machine, if one of these nodes belongs to the machine's cluster. Other nodes
@@ -118,10 +119,14 @@ impl Local {
         }
     }
 
-    /// Whether the user must add `--tls` to [`Local::start_command`] for the node to use a certificate. That is never
-    /// so with the settings of the package, whose service takes no flags.
+    /// Whether the user must add `--tls` to [`Local::start_command`] for the node to use a certificate.
     pub fn needs_tls_flag(&self) -> bool {
-        self.settings.as_ref().is_none_or(|(file, settings)| file != SETTINGS && settings.tls.is_none())
+        match &self.settings {
+            None => true,
+            // The service of the package takes no flags.
+            Some((file, _)) if file == SETTINGS => false,
+            Some((_, settings)) => settings.tls.is_none(),
+        }
     }
 
     /// The command that starts this node, for a message.

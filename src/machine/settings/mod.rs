@@ -47,6 +47,7 @@ pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     let table = DeTable::parse(text).ok();
     match table.and_then(|table| table.get_ref().get(key).map(Spanned::span)) {
         Some(old) => format!("{}{value}{}", &text[..old.start], &text[old.end..]),
+        // Valid settings have no `[section]`, so a line at the end sets a top-level key.
         None => format!("{text}\n{key} = {value}\n"),
     }
 }

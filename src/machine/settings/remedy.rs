@@ -22,8 +22,8 @@ const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs
 /// file, data directory and certificate directory.
 pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
     // `keelfs setup` works only with the settings file of the package, and only with certificates.
-    let is_of_package = config == Some(Path::new(SETTINGS)) && keys.is_some();
-    with_remedy(error, data, if is_of_package { of_package(data) } else { by_hand(data, keys) })
+    let can_use_setup = config == Some(Path::new(SETTINGS)) && keys.is_some();
+    with_remedy(error, data, if can_use_setup { of_package(data) } else { by_hand(data, keys) })
 }
 
 /// Like [`explain`], for the node that the settings of the package describe.
@@ -36,27 +36,32 @@ fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
-    // If the node was removed, or `keelfs recover` has superseded its cluster, a cluster is known to work without it.
-    let has_working_cluster = DataDirectory::read_identity(data).is_ok_and(|own| own.removed || own.is_superseded());
+    // If the node is excluded, a cluster is known to work without it.
+    let has_working_cluster = DataDirectory::read_identity(data).is_ok_and(|identity| is_excluded(&identity));
     let condition = if has_working_cluster { "" } else { NEEDS_MAJORITY };
     ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))
+}
+
+/// Whether the node is no longer a member: it was removed, or `keelfs recover` has replaced its cluster by a new one.
+fn is_excluded(identity: &DataDirectory) -> bool {
+    identity.removed || identity.is_superseded()
 }
 
 /// The remedy on a machine with the package. Setup needs an invitation only if the node knows no other member.
 pub fn of_package(data: &Path) -> String {
     match DataDirectory::read_identity(data) {
-        Ok(own) if own.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
+        Ok(identity) if identity.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
         _ => WITH_INVITATION.into(),
     }
 }
 
 /// The remedy for a node that was set up without the package.
 fn by_hand(data: &Path, keys: Option<&Path>) -> String {
-    let Ok(own) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
-    let mut command = match own.address() {
-        // The cluster no longer lists the node, so there is no member to replace.
-        Some(address) if own.removed || own.is_superseded() => format!("keelfs join --address {address}"),
-        _ => format!("keelfs member replace {}", own.node),
+    let Ok(identity) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
+    let mut command = match identity.address() {
+        // The working cluster does not list the node, so there is no member to replace.
+        Some(address) if is_excluded(&identity) => format!("keelfs join --address {address}"),
+        _ => format!("keelfs member replace {}", identity.node),
     };
     let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or_else(|_| path.into()));
     // The new node gets a directory beside the old one, such as `/data.new` for `/data`.
@@ -65,7 +70,7 @@ fn by_hand(data: &Path, keys: Option<&Path>) -> String {
         command += &format!(" --tls {}", word(keys));
     }
 
-    let others = other_members(&own);
+    let others = other_members(&identity);
     if others.0.is_empty() {
         format!("run `{command}` with --node and the address of another node")
     } else {

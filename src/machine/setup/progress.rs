@@ -19,15 +19,15 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     let Some(node) = node else { return std::future::pending().await };
     // This line is updated in place, and appears only on a terminal.
-    let mut terminal = Progress::new();
+    let mut terminal_line = Progress::new();
     let mut next_line_at = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(line) = of_node(machine, node).await else {
-            terminal.show("waiting until the node has all data …");
+            terminal_line.show("waiting until the node has all data …");
             continue;
         };
-        terminal.show(&line);
+        terminal_line.show(&line);
         if !stderr().is_terminal() && Instant::now() >= next_line_at {
             let _ = writeln!(stderr(), "{line}");
             next_line_at = Instant::now() + LINE_INTERVAL;
@@ -35,7 +35,7 @@ pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     }
 }
 
-/// The progress as text. `None`: the node copies nothing, or does not run yet.
+/// The progress as text. `None`: the node lacks little or no data, or the cluster cannot tell yet how much it lacks.
 pub async fn of_node(machine: &Machine, node: NodeId) -> Option<String> {
     let remote = machine.remote(ANSWER_TIME).ok()?;
     let reports = gather(remote.client(), remote.members().await.ok()?).await;

@@ -34,6 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// opened.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     let notice = remote.proxy(&Notice::Node(node).purpose());
+    // Opening the session publishes the notice. The requests below use the same session.
     notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
@@ -49,8 +50,9 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     }
     notice.close().await;
 
-    // Stay until the other nodes have closed their notices too, which needs a majority. A notice that stays open would
-    // outlast the next start of the cluster. Another node may have just begun its own `STAY_TIME_MIN`.
+    // Stay until the other nodes have closed their notices too, because closing a session needs a majority. A notice
+    // that could not be closed would still exist when the cluster starts again, and would falsely announce a shutdown.
+    // Another node may have just begun its own `STAY_TIME_MIN`, so the time limit includes that wait.
     let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)));
     let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, nodes_end).await;
     None
@@ -58,8 +60,9 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
 
 /// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
-    // Read the notices before asking the nodes. A node that the majority can spare closes its notice only after it has
-    // ended. So such a node either has a notice here, or does not respond below.
+    // Read the notices before asking the nodes, so that a node that stops meanwhile is not counted as staying. A node
+    // that the majority can spare closes its notice only after the node has ended. So if that notice is already
+    // missing from `notices`, the node does not respond below either.
     let notices = all_notices(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;

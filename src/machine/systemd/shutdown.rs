@@ -2,8 +2,9 @@
 //! node stops. The network is up until the end.
 //!
 //! This is the stop command of `keelfs-shutdown.service`. systemd stops units in the reverse order of their start. No
-//! unit starts after this one, so this command runs from the first moment of the shutdown. And this unit starts after
-//! the node, the mounts of fstab and the network, so systemd stops those only when this command has ended.
+//! unit is ordered to start after this unit, so systemd runs this command as soon as the shutdown begins. This unit
+//! is ordered to start after the node, the mounts of fstab and the network, so systemd stops those only when this
+//! command has ended.
 //!
 //! Other machines may shut down at the same time, while our services still need a majority to save their data. So this
 //! machine opens a *notice*: a session whose label asks the nodes of other machines to stay (see `majority`).
@@ -67,7 +68,8 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
 
     // End the programs that have outlived their services and still use a mount. `survivors::end` has a time limit, but
     // needs a second one around it: examining a process can block if that process waits for a file system.
-    let ended = timeout(PROCESS_TIMEOUT + QUESTION_TIMEOUT, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await;
+    let outer_limit = PROCESS_TIMEOUT + QUESTION_TIMEOUT;
+    let ended = timeout(outer_limit, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await;
     if ended.is_err() {
         tracing::warn!("cannot find all programs that still use the mounts: the mounts end without them");
     }
@@ -99,9 +101,11 @@ fn sync_mounts() {
     }
 }
 
-/// The proxies for the notices, not yet opened: one for each mount of fstab, and one for the cluster of the node.
+/// The proxies for the notices, not yet opened: one for each mount of fstab, and one for the node's cluster. A line
+/// of fstab may mount any cluster, so only the latter notice names this machine's node.
 fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
+    // Only lines that are mounted now need a cluster. A bind mount merely shows a part of another mount.
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
     let mut notices = Vec::new();
     for line in &lines {
