@@ -22,6 +22,7 @@ impl From<client::Error> for ExitError {
     fn from(error: client::Error) -> ExitError {
         let exit = match error.kind() {
             ErrorKind::NotFound => Exit::NotFound,
+            // Both mean that the condition of a change has failed: the expected version, or the lock of `--if-token`.
             ErrorKind::VersionMismatch { .. } | ErrorKind::LockLost => Exit::VersionMismatch,
             ErrorKind::LockBusy => Exit::LockBusy,
             ErrorKind::HistoryGone { .. } => Exit::HistoryGone,

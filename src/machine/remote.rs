@@ -40,8 +40,9 @@ const SESSIONS_PER_REQUEST: u32 = 1000;
 
 /// A running cluster: the nodes to contact, the certificate, and the time limit of the subcommand.
 pub struct Remote {
-    /// The client that is used until a cluster is chosen.
-    client: ClusterClient,
+    /// A client that accepts any node of the expected `cluster`. [`Remote::client`] returns it until a cluster is
+    /// chosen.
+    initial_client: ClusterClient,
     keys: Option<Keys>,
     /// The id of the expected cluster. Nil: any cluster that responds.
     cluster: Uuid,
@@ -80,12 +81,13 @@ impl Remote {
     /// The cluster at these addresses. With a nil `cluster`, any cluster is accepted.
     pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> ExitResult<Remote> {
         let client = ClusterClient::with_keys(nodes.clone(), cluster, keys.clone());
-        let client = client.context(|| "cannot reach a cluster".into())?;
-        Ok(Remote { client, keys, cluster, chosen: OnceLock::new(), nodes, timeout, started: Instant::now() })
+        let initial_client = client.context(|| "cannot reach a cluster".into())?;
+        Ok(Remote { initial_client, keys, cluster, chosen: OnceLock::new(), nodes, timeout, started: Instant::now() })
     }
 
+    /// The client of the chosen cluster, or the initial client if none is chosen yet.
     pub fn client(&self) -> &ClusterClient {
-        self.chosen.get().map_or(&self.client, |chosen| &chosen.client)
+        self.chosen.get().map_or(&self.initial_client, |chosen| &chosen.client)
     }
 
     pub fn keys(&self) -> Option<&Keys> {
@@ -164,7 +166,7 @@ impl Remote {
         if self.chosen.get().is_some() {
             return Ok(());
         }
-        let chosen = choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?;
+        let chosen = choose_cluster(&self.initial_client, &self.nodes, self.keys.as_ref(), self.deadline()).await?;
         if let Some(Chosen { cluster, client, warning }) = chosen {
             // Of several tasks that choose at the same time, only one warns.
             self.chosen.get_or_init(|| {
@@ -184,7 +186,8 @@ impl Remote {
         if !known.is_nil() {
             return Ok(known);
         }
-        let status = self.client.status(self.deadline()).await.map_err(|_| self.no_response())?;
+        // The nodes were too slow for `check_access` to choose a cluster. Wait for the first node that responds.
+        let status = self.initial_client.status(self.deadline()).await.map_err(|_| self.no_response())?;
         Ok(status.cluster)
     }
 
@@ -284,6 +287,7 @@ impl Remote {
     /// majority may not have noticed, so the reports alone are not enough.
     pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
+        // Looking up the members' names may take a third of the time limit, but gets a minimum of time.
         let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);
         let (mut overview, has_majority) =
             tokio::join!(self.overview(roster, lookup_time), self.has_majority(MAJORITY_TIMEOUT));
@@ -327,8 +331,10 @@ impl Remote {
         }
     }
 
+    /// The status of the node at this address. The node need not belong to the chosen cluster, only to the expected
+    /// one, if any.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
-        self.client.status_of(address, deadline).await.map_err(|why| plain(&why))
+        self.initial_client.status_of(address, deadline).await.map_err(|why| plain(&why))
     }
 
     /// The nodes that the user has named.
@@ -338,7 +344,7 @@ impl Remote {
 
     /// The clock of the node at this address, as the time since 1970.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
-        self.client.clock_of(address, deadline).await
+        self.initial_client.clock_of(address, deadline).await
     }
 
     /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry

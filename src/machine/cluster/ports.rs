@@ -17,13 +17,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
     let until = Instant::now() + RELEASE_TIMEOUT;
     loop {
-        let listener = match TcpListener::bind(address) {
+        let process = match TcpListener::bind(address) {
             Ok(_) => return Ok(()),
-            Err(why) if why.kind() == ErrorKind::AddrInUse => listener(address.port()),
+            Err(why) if why.kind() == ErrorKind::AddrInUse => listening_process(address.port()),
             Err(why) => return Err(ExitError::failed(format!("cannot listen on {address}: {why}"))),
         };
-        if listener.is_some() || Instant::now() >= until {
-            let by = listener.map(|listener| format!(" by {listener}")).unwrap_or_default();
+        if process.is_some() || Instant::now() >= until {
+            let by = process.map(|listener| format!(" by {listener}")).unwrap_or_default();
             let message = format!("{address} is taken{by}: stop that process, or choose other ports with {option}");
             return Err(ExitError::failed(message));
         }
@@ -32,7 +32,7 @@ pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
 }
 
 /// The process that listens on the port, as `NAME (pid PID)`. Only root can see the processes of other users.
-fn listener(port: u16) -> Option<String> {
+fn listening_process(port: u16) -> Option<String> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
     let inode = tables.iter().find_map(|table| listening_inode(table, port))?;
     let wanted = format!("socket:[{inode}]");

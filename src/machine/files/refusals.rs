@@ -48,12 +48,17 @@ impl<'a> FilterCheck<'a> {
         // attempt, in which the formatter finds nothing to do, and so writes far less. A real filter may also seem to
         // have edited the file, if another program has changed the file meanwhile. But a real filter writes about as
         // much, to its own pipes and to standard error, in each attempt.
+        //
+        // "Far less" means less than half of the bytes of the previous attempt, and also less than half of the content,
+        // which is too little to have rewritten the file again.
         let previous_edit = self.edited_bytes;
         let is_formatter = previous_edit.is_some_and(|edited| other_bytes < edited.min(old.len() as u64) / 2);
 
         let has_edited = !has_read && self.seems_edited(old, other_bytes);
         self.edited_bytes = has_edited.then_some(other_bytes);
-        if is_formatter || (is_silent && has_edited) {
+        // A silent command gets this far only if the file was empty.
+        let has_filled_empty_file = is_silent && has_edited;
+        if is_formatter || has_filled_empty_file {
             return Err("seems to write to the file");
         }
 

@@ -114,7 +114,8 @@ fn parse(text: &str) -> Vec<String> {
     let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
     let has_type = |name: &str| UNIT_TYPES.split(' ').any(|suffix| name.ends_with(suffix));
     let with_type = |name: &str| if has_type(name) { name.into() } else { format!("{name}.service") };
-    names.filter(|name| name.is_ascii() && !name.contains('/')).map(with_type).collect()
+    let may_be_unit = |name: &&str| name.is_ascii() && !name.contains('/');
+    names.filter(may_be_unit).map(with_type).collect()
 }
 
 #[cfg(test)]

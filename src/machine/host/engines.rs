@@ -67,7 +67,8 @@ pub struct Container {
     pub has_restart_policy: bool,
     /// The container was started with `--rm`.
     pub is_deleted_by_stop: bool,
-    /// The container has a named volume, or a namespace of another container.
+    /// The container has a named volume, which other containers may share, or a namespace of another container. Either
+    /// way, it may be able to start properly only after those containers have been stopped or restarted too.
     pub needs_others: bool,
     /// The label `keelfs.restart=false` forbids a mount to end or start the container.
     pub is_exempt: bool,
@@ -76,7 +77,8 @@ pub struct Container {
     pub swarm_service: Option<String>,
     /// The systemd unit that creates the container at each start, such as one that Podman's Quadlet has generated.
     pub unit: Option<String>,
-    /// The time of the last start, as the engine prints it.
+    /// The time of the last start, as the engine prints it. The text begins with the year, so times are compared as
+    /// text.
     started_at: String,
     /// The namespaces of other containers that this one uses.
     joined: Vec<JoinedNamespace>,
@@ -180,8 +182,9 @@ impl Engine {
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
-            // podman-compose sets this label too, although no unit exists. And the label counts only on a container
-            // that is deleted by its stop, or has a restart policy, as those of Quadlet's units do.
+            // The label alone does not show that a unit creates the container. podman-compose sets the label although
+            // no such unit exists. So the label counts only on the kinds of containers that Quadlet creates: those
+            // deleted by their stop, and those of a pod from a `.kube` file, which have a restart policy.
             unit: label("PODMAN_SYSTEMD_UNIT")
                 .filter(|unit| !unit.starts_with("podman-compose@"))
                 .filter(|_| is_deleted_by_stop || has_restart_policy),
@@ -319,8 +322,10 @@ impl Container {
         }
         let since = format_rfc3339_nanos(time).to_string();
         let until = format_rfc3339_nanos(SystemTime::now() + EVENT_DELAY).to_string();
-        let own = format!("--filter=container={}", self.id);
-        let options = ["events", "--since", &since, "--until", &until, &own, "--filter=event=stop", "--format=stop"];
+        let of_this = format!("--filter=container={}", self.id);
+        // The format is a template without fields, so Docker prints the line `stop` for each event.
+        let options =
+            ["events", "--since", &since, "--until", &until, &of_this, "--filter=event=stop", "--format=stop"];
         self.engine.ask(&options).map_or(0, |events| events.lines().count())
     }
 }

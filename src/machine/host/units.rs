@@ -49,9 +49,11 @@ impl Unit {
         matches!(&*self.state, "active" | "activating" | "reloading")
     }
 
-    /// Whether a restart could repeat work that is under way. A job whose command has ended, but which remains active,
-    /// does not count. Such a unit stands for something that its command has set up, and should be restarted together
-    /// with the units that it requires.
+    /// Whether a restart could repeat work that is under way.
+    ///
+    /// That is not so for a job that remains active after its command has ended (`RemainAfterExit=yes`). The active
+    /// state then stands for something that the command has set up. So the job should run again when a unit that it
+    /// requires is restarted.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
@@ -81,6 +83,7 @@ impl Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
             repeats_after_success: value("SubState") == "auto-restart" && value("Result") == "success",
+            // With any other `Restart=`, the owner has allowed that the command runs again.
             is_job: value("Restart") == "no" && !is_daemon,
             has_exited: value("SubState") == "exited",
             commands: text.lines().filter(|line| line.starts_with("Exec")).collect(),
@@ -175,6 +178,7 @@ pub fn abort(name: &str) -> ExitResult {
 
 /// Whether any unit of this machine has failed.
 pub fn has_any_failed() -> bool {
+    // This verb changes nothing. It succeeds if at least one unit that matches the pattern has failed.
     order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
 }
 

@@ -57,6 +57,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     // Revoke the certificates in the CA.
     let serials = serials_named(&registry.ledger, name);
     let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
+    // If the nodes could not be asked, the default readiness has no voters, and so no majority to protect.
     let checked = check_safe(&registry, &readiness.unwrap_or_default(), &serials, own);
     checked.map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
     let (list, count) = revoke_serials(authority.directory(), &serials, &registry.ledger)?;
@@ -107,18 +108,19 @@ fn check_safe(
     serials: &[Serial],
     own: Option<Serial>,
 ) -> Result<(), String> {
-    let stays = |node: &AskedNode| runs(node) && !runs_with(node, serials);
-    let is_revoked = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
+    let keeps_running = |node: &AskedNode| runs(node) && !runs_with(node, serials);
+    let loses_certificate = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
     // Reads need a majority of running nodes. Changes need a majority of *ready* nodes, which are also neither full nor
     // far behind. Either majority matters only if the cluster has it now, and would lose it by the revocation.
-    let stops_reads = registry.is_majority(runs) && !registry.is_majority(stays);
-    let stops_changes = readiness.has_majority() && !readiness.has_majority_without(is_revoked);
+    let stops_reads = registry.is_majority(runs) && !registry.is_majority(keeps_running);
+    let stops_changes = readiness.has_majority() && !readiness.has_majority_without(loses_certificate);
 
     if serials.is_empty() {
         Err("no certificate has this name; see `keelfs invite --list`, and for older nodes `keelfs member list`".into())
     } else if own.is_some_and(|own| serials.contains(&own)) {
         Err("this command uses that certificate. Replace it first: see --new-keys in `keelfs setup --help`".into())
     } else if stops_reads || stops_changes {
+        // If some voters are not ready, mending them may make the node dispensable. `faults` names them, with remedies.
         let advice = if readiness.unready.is_empty() { ". Remove that node first".into() } else { readiness.faults() };
         Err(format!("the majority depends on a node with that certificate{advice}"))
     } else {

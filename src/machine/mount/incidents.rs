@@ -4,7 +4,8 @@
 //! that restarts containers and services, knows which of those do not work yet. A report has two lists:
 //!
 //! * The *affected* programs are fenced or do not work now. This list replaces that of the former report.
-//! * The *restarted* programs are events. Each stays queued here until the cluster has received it.
+//! * The *restarted* programs are events. Up to [`INCIDENTS_MAX`] of them stay queued here until the cluster has
+//!   received them.
 
 use super::restarts::Findings;
 use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
@@ -31,9 +32,11 @@ pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) ->
         let problems = findings.lock().problems.clone();
         let restarted = std::mem::take(&mut findings.lock().restarted);
 
-        // The cluster has one list for both. So a problem is sent as a program, with the problem's text as its name.
-        let with_problems = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
-        let affected = fenced.into_iter().map(|process| process.program).chain(with_problems).collect();
+        // A *problem* is the restart loop's text about a container or service that does not work. The cluster has only
+        // one list for fenced programs and problems. So a problem is sent as a program, with the text as its name, and
+        // always with the harm `DeadMount`, whatever its cause.
+        let problems_as_programs = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
+        let affected = fenced.into_iter().map(|process| process.program).chain(problems_as_programs).collect();
         reporter.report(affected, restarted).await;
         sleep(POLL_INTERVAL).await;
     }
@@ -54,6 +57,7 @@ impl Reporter {
     /// Sends a report, unless the cluster knows everything. After a failure, the next call tries again.
     async fn report(&mut self, affected: Vec<HitProgram>, restarted: Vec<HitProgram>) {
         self.restarted.extend(restarted);
+        // The cluster would not remember more than this anyway.
         self.restarted.truncate(INCIDENTS_MAX);
         let session = self.proxy.live_session();
         let affected = within_limits(&affected);

@@ -27,7 +27,7 @@ const DEPTH_MAX: usize = 12;
 pub struct MountedDirectory<'a> {
     /// The `DIRECTORY` in the socket's name: a short hash of the cluster's id, followed by one for each component of
     /// the path. So the text for a directory begins with the text for its parent.
-    directory: String,
+    hashed_path: String,
     /// The mount point.
     at: &'a Path,
 }
@@ -38,12 +38,12 @@ impl MountedDirectory<'_> {
         let components = path.split(|byte| *byte == b'/').filter(|component| !matches!(*component, b"" | b"."));
         let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.take(DEPTH_MAX));
         // Keep the top 24 bits of each hash, as six hex digits.
-        MountedDirectory { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
+        MountedDirectory { hashed_path: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
     }
 
     /// Creates the socket of this mount. Other processes find the mount as long as the result exists.
     pub fn announce(&self) -> Option<UnixDatagram> {
-        let name = format!("keelfs/{}/{}", table::mounted_at(self.at)?.device, self.directory);
+        let name = format!("keelfs/{}/{}", table::mounted_at(self.at)?.device, self.hashed_path);
         UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()
     }
 
@@ -52,9 +52,9 @@ impl MountedDirectory<'_> {
         let sockets = std::fs::read("/proc/net/unix").ok()?;
         let mounts = table::mounts();
         let overlapping = |line: &str| -> Option<PathBuf> {
-            let Announcement { device, directory } = Announcement::parse(line)?;
+            let Announcement { device, hashed_path } = Announcement::parse(line)?;
             let mount = mounts.iter().find(|mount| mount.is_ours() && mount.device == device)?;
-            (mount.path != self.at && self.overlaps(directory)).then(|| mount.path.clone())
+            (mount.path != self.at && self.overlaps(hashed_path)).then(|| mount.path.clone())
         };
         let other = String::from_utf8_lossy(&sockets).lines().find_map(overlapping)?;
         Some(format!(
@@ -65,24 +65,24 @@ impl MountedDirectory<'_> {
         ))
     }
 
-    /// Whether this directory contains the announced directory `other`, or is contained in it.
+    /// Whether this directory contains the directory with the hashed path `other`, or is contained in it.
     fn overlaps(&self, other: &str) -> bool {
-        self.directory.starts_with(other) || other.starts_with(&self.directory)
+        self.hashed_path.starts_with(other) || other.starts_with(&self.hashed_path)
     }
 }
 
 /// The two parts of the name of a mount's socket.
 struct Announcement<'a> {
     device: &'a str,
-    directory: &'a str,
+    hashed_path: &'a str,
 }
 
 impl Announcement<'_> {
     /// Parses a line of `/proc/net/unix`. `None`: it is another socket.
     fn parse(line: &str) -> Option<Announcement<'_>> {
         let (_, name) = line.split_once(" @keelfs/")?;
-        let (device, directory) = name.split_once('/')?;
-        Some(Announcement { device, directory })
+        let (device, hashed_path) = name.split_once('/')?;
+        Some(Announcement { device, hashed_path })
     }
 }
 
@@ -119,9 +119,9 @@ mod tests {
 
     #[test]
     fn a_directory_overlaps_those_above_and_below_it_in_the_same_cluster() {
-        let shown =
+        let mounted =
             |cluster, path: &str| MountedDirectory::new(Uuid::from_u128(cluster), path.as_bytes(), Path::new("/mnt"));
-        let overlaps = |cluster, path| shown(1, "/team/web").overlaps(&shown(cluster, path).directory);
+        let overlaps = |cluster, path| mounted(1, "/team/web").overlaps(&mounted(cluster, path).hashed_path);
         assert!(["/", "/team", "//team/./web/", "/team/web/old"].iter().all(|path| overlaps(1, path)));
         assert!(!overlaps(1, "/team/web2") && !overlaps(1, "/web") && !overlaps(2, "/team/web"));
     }

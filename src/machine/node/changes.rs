@@ -48,6 +48,7 @@ pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
     let mut found = members_where(roster, |member| {
         member.address.parse().is_ok_and(|address: NodeAddress| address.is_called(name))
     });
+    // A member without a label has an empty `name`, which must not match an empty argument.
     if found.is_empty() && !name.is_empty() {
         found = members_where(roster, |member| member.name == name);
     }

@@ -58,6 +58,7 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
         .await
         .map_err(|why| ExitError::new(why.exit, format!("{why}. Nothing was changed")))?;
 
+    // If the node cannot restart now, while the users run, `Mounts::replace` restarts it after they have stopped.
     let restarts_node_first = is_node_spare && mounts.can_outlast_node()?;
     if restarts_node_first {
         show_step("restarting the node, while programs keep running");
@@ -82,7 +83,8 @@ async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult<bool> 
     mounts.check(local).await?;
     users::check(mounts)?;
     let is_node_spare = if mounts.has_node() { check_node_is_spare(force).await? } else { false };
-    // This process has reached a majority, but a mount may be unable to. So have the mounts send their queued changes.
+    // The checks so far show that this process reaches a majority. A mount may still be cut off, and its unmount would
+    // then lose the changes that it has queued for write-behind. So fail now unless each mount can send its queue.
     mounts.sync()?;
     Ok(is_node_spare)
 }

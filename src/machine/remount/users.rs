@@ -89,8 +89,8 @@ fn calls_engine(service: &Unit) -> bool {
 /// Fails if a container could not or should not be started again after a stop.
 fn check_restartable(container: &Container) -> ExitResult {
     let why = match &container.swarm_service {
-        // Only a manager of Swarm can tell whether a service is a job. On a worker, the container is assumed to be
-        // none. That cannot repeat a job, because a worker cannot force a new task either.
+        // Only a manager of Swarm can tell whether a service is a job. A worker assumes that the service is not a job.
+        // If that is wrong, keelfs still does not repeat the job, because a worker cannot force a new task either.
         Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
         None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
         None if container.is_supervised => "only its supervisor may start it".into(),
@@ -126,8 +126,9 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     names.extend(containers.into_iter().filter_map(|container| container.unit));
     names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
 
-    // A job that has finished needs no restart, unless systemd stops it together with another service. So add the
-    // dependents, drop all finished jobs, and then add the dependents of the remaining services again.
+    // A job that has finished needs no restart, unless systemd stops it together with another service. That takes three
+    // steps. Add the dependents, so that a daemon that depends on a finished job is included. Drop all finished jobs.
+    // Then add the dependents again, which brings back the finished jobs that depend on a remaining service.
     let mut candidates = units::running_with_dependents(names)?;
     candidates.retain(|service| !(service.is_job && service.has_exited));
     let services = units::running_with_dependents(candidates.into_iter().map(|service| service.name).collect())?;
@@ -167,6 +168,7 @@ fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>
     Ok(affected)
 }
 
+/// Whether the process is the container's first process, or is in a cgroup that is named after the container's id.
 fn is_part_of(process: &MountUser, container: &Container) -> bool {
     process.pid == container.pid || process.cgroups.iter().any(|path| path.contains(&container.id))
 }

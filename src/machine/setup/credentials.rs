@@ -32,7 +32,8 @@ impl<'a> ChosenKeys<'a> {
             return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) });
         }
 
-        // The machine has a certificate, with which that of the invitation must agree.
+        // The machine has a certificate. The invitation must be for the same role and scope. It must also come from the
+        // same CA, unless the user has asked for a replacement.
         let directory = machine.keys.display();
         let mismatch = |what: &str| {
             ExitError::failed(format!(
@@ -42,7 +43,7 @@ impl<'a> ChosenKeys<'a> {
         };
         let own = match Keys::load(&machine.keys) {
             Ok(own) => own,
-            // An expired certificate does not load, and can be replaced.
+            // A certificate that does not load, such as an expired one, cannot be compared, but may be replaced.
             Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) }),
             Err(why) => return Err(why.into()),
         };

@@ -63,6 +63,7 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
     // Test that the node can listen at the address. Drop the listener at once, so that the port is free for the node.
+    // No caller is expected, so the token that the listener would send is nil.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
 
     if !has_authority {
@@ -105,11 +106,14 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     // A machine that is a node already can only get a new certificate and new settings.
     if let Some(own) = &node {
         check_keys(Some(&credentials.keys))?;
+        // An invitation for a witness suits only a node that is a witness. A witness marks its data directory only
+        // while it runs, so if the mark is missing, ask the cluster.
         if invitation.witness && !witness::is_marked(&own.path) {
             let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
             check_witness(&remote, own).await?;
         }
-        if credentials.are_new() && machine.has_keys()? {
+        let replaces_certificate = credentials.are_new() && machine.has_keys()?;
+        if replaces_certificate {
             // The node must not give up its certificate for one that the cluster refuses.
             connect(&nodes, invitation.cluster, &credentials.keys).await?;
         }
@@ -123,6 +127,7 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
         if choices.data.is_some() || choices.replace.is_some() {
             return Err(ExitError::usage("--data and --replace are for nodes, and this invitation is for a client"));
         }
+        // Test that a mount would work. With a scoped certificate, `/` is the directory of the invitation.
         let root = remote.tree().await?.metadata("/").await;
         root.context(|| "the directory of this invitation must exist, and a majority of the nodes must run".into())?;
         credentials.install(machine)?;

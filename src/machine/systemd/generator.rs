@@ -85,18 +85,21 @@ fn drop_in_of_user() -> ExitResult<String> {
 
 /// The drop-in for the mount unit of a line of fstab.
 fn drop_in_of_mount(line: &FstabLine) -> String {
+    // `keelfs-remount.service` mounts again if the process of the mount is killed.
     let mut text = "[Unit]\nWants=keelfs-remount.service\nBefore=keelfs-shutdown.service\n".to_owned();
     let options = line.options.replace('%', "%%");
     let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
     if line.is_bind() {
         // A bind mount must wait for the node, whose mount may be its source. That is possible only with one of these
-        // options. Without them, systemd orders the bind mount before local-fs.target, and so before the node.
+        // options. Without them, systemd orders the bind mount before local-fs.target, and so before the node. The
+        // drop-in adds `_netdev`, so that systemd treats a line with only `nofail` as a network mount too.
         if line.has("_netdev") || line.has("nofail") {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }
     } else if line.has("_netdev") && line.has("nofail") && !has_chosen_wait {
-        // Wait long for the cluster: if the mount unit fails, systemd never starts the services that need it. The wait
-        // does not delay the rest of the boot, because of `nofail`.
+        // This is a mount of keelfs as `keelfs setup` writes it for a client. Wait long for the cluster: if the mount
+        // unit fails, systemd never starts the services that need it. With `fg`, the unit counts as starting until the
+        // mount works. The wait does not delay the rest of the boot, because of `nofail`.
         text += &format!("[Mount]\nOptions={options},fg,retry={BOOT_WAIT}\nTimeoutSec={BOOT_WAIT}\n");
     }
     text

@@ -44,8 +44,8 @@ pub struct Discovery<'a> {
     pub devices: BTreeSet<Device>,
     /// The lines of fstab that bind a directory of this mount elsewhere.
     pub binds: &'a [FstabLine],
-    /// When these bind mounts showed the live mount, as time since the boot. A container that starts later gets the
-    /// live mount. `None`: they do not show it yet.
+    /// When the live mount became available to containers, as time since the boot: all of `binds`, if there are any,
+    /// showed the live mount, or the wait for them ended. `None`: the wait continues.
     pub binds_back_at: Option<Duration>,
     /// The mount is new, or has just had an outage.
     pub is_settling: bool,
@@ -137,6 +137,7 @@ impl Discovery<'_> {
         let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
         let state = match fault {
             None if !may_use_mount => return None,
+            // The container has processes, but its engine does not call it running: it is starting or stopping.
             _ if container.is_some_and(|container| !container.runs()) => SubjectState::Changing,
             Some(fault) => SubjectState::Faulty(fault),
             None if workload.is_paused() => return None,
@@ -150,10 +151,11 @@ impl Discovery<'_> {
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
         // The owner can forbid restarts by a label, which only the engine knows. So a container whose engine has not
-        // answered is never ended.
-        let is_unknown_container = container.is_none() && workload.unit().is_none();
+        // answered is never ended. If no engine has listed a container, there are two signs of a missing answer: a
+        // request has failed, or `key_of` has found that the container belongs to an engine all the same.
+        let is_unlisted_container = container.is_none() && workload.unit().is_none();
         let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
-        if is_unknown_container && lacks_answer {
+        if is_unlisted_container && lacks_answer {
             subject.may_end = false;
         }
         Some(subject)
@@ -230,11 +232,12 @@ impl Discovery<'_> {
     }
 
     /// Whether a container uses the mount: it has a history, or it has been started with a volume whose source is in
-    /// the mount. The second test is needed because the last mount may be of a release that kept no histories.
+    /// the mount. The second test is needed because the previous mount may be of a release that kept no histories.
     fn is_user(&self, container: &Container) -> bool {
         let has_history = key_of_container(container).is_some_and(|key| self.histories.contains_key(&key));
+        let was_ever_started = container.status != "created";
         let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
-        has_history || (container.status != "created" && points.any(|point| container.has_source_in(point)))
+        has_history || (was_ever_started && points.any(|point| container.has_source_in(point)))
     }
 
     /// The subject for a container that has no workload. `None`: it does not use the mount, or is not one that its
@@ -246,7 +249,7 @@ impl Discovery<'_> {
         }
 
         let history = self.histories.get(&key).copied();
-        let has_booted = history == Some(History::BeforeBoot);
+        let ran_before_boot = history == Some(History::BeforeBoot);
         let state = match &*container.status {
             // The container runs, but is not listed as a workload: cgroup v2 is missing, or it contains a node or a
             // mount.
@@ -257,13 +260,15 @@ impl Discovery<'_> {
             // keelfs has given up starting the container. keelfs itself may have stopped it before, so an orderly exit
             // does not show that the owner wants the container down.
             _ if history == Some(History::GivenUp) => SubjectState::Crashed,
+            // Podman records no error if its restart fails. The mount is a likely cause only if the container is
+            // awaited, which means that it ran when the mount failed.
             _ if history == Some(History::Awaited) && container.has_missed_restart => SubjectState::NotStarted,
             _ if container.may_have_lacked_volume && !container.is_stopped_by_user => SubjectState::NotStarted,
             _ if container.has_error => SubjectState::Crashed,
             // The container ran before the boot. Docker applies the restart policies at boot, so a container that it
             // has left down is meant to be down. Podman does not apply them, and forgets who has stopped a container.
-            _ if has_booted && container.engine == Engine::Podman => SubjectState::Crashed,
-            _ if has_booted => SubjectState::Stopped,
+            _ if ran_before_boot && container.engine == Engine::Podman => SubjectState::Crashed,
+            _ if ran_before_boot => SubjectState::Stopped,
             _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => {
                 SubjectState::Stopped
             }
@@ -294,7 +299,8 @@ impl Discovery<'_> {
             }
 
             let state = self.state_of_unit(&unit, &key, has_any_failed)?;
-            // A start must not repeat a job that has failed: neither this one, nor one that it requires.
+            // Starting a job also starts the units that it requires. That must not repeat a job that has failed:
+            // neither this one, nor a required one. A daemon, in contrast, is started even if it requires such a job.
             if state == SubjectState::Failed && unit.is_job {
                 let failed = units::failed_with_required(&unit.name)?;
                 if failed.iter().any(|other| other.is_job) {
@@ -378,11 +384,13 @@ impl Discovery<'_> {
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
-            // A container of another supervisor may end at any time. It is missed only after a failure of the mount.
+            // The remaining keys are those of containers that their engine does not start again, such as tasks of
+            // Swarm. Such a container may end at any time. If it has vanished without a failure of the mount, forget
+            // it.
             _ if history == History::Runs => None,
             SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
             SubjectKey::SwarmService(service) => {
-                // Only a manager of Swarm can tell whether the service lacks tasks.
+                // Only a manager of Swarm can tell whether the service lacks tasks. A worker assumes so for a while.
                 swarm::lacks_tasks(service).unwrap_or(is_mount_recent).then_some(SubjectState::Crashed)
             }
             SubjectKey::Volumes(_) => is_mount_recent.then_some(SubjectState::Crashed),

@@ -41,24 +41,26 @@ pub fn inherit(point: &Path) -> Histories {
 /// The histories that a new mount inherits from the bytes of the file. `boot` is the id of the present boot.
 fn parse(bytes: &[u8], boot: &str) -> Histories {
     let stored: Stored = serde_json::from_slice(bytes).unwrap_or_default();
-    let has_booted = stored.boot != boot;
+    let has_rebooted = stored.boot != boot;
     let mut inherited = Histories::new();
     for (key, history) in stored.records {
-        if let Some(history) = inherited_history(&key, history, has_booted) {
+        if let Some(history) = inherited_history(&key, history, has_rebooted) {
             inherited.insert(key, history);
         }
     }
     inherited
 }
 
-/// What a history of the former mount means to the new one. `None`: the subject is forgotten.
-fn inherited_history(key: &SubjectKey, history: History, has_booted: bool) -> Option<History> {
+/// What a history of the former mount means to the new one. `has_rebooted`: the machine has booted since the history
+/// was saved. `None`: the subject is forgotten.
+fn inherited_history(key: &SubjectKey, history: History, has_rebooted: bool) -> Option<History> {
     match (key, history) {
         // Supervisors such as Swarm and Kubernetes move their containers away from a machine that is down.
-        (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) if has_booted => None,
-        // A boot gives failed units a new chance, so their earlier failures no longer count.
-        (_, History::Unrelated) | (SubjectKey::Unit(_), History::GivenUp) if has_booted => None,
-        (SubjectKey::Container(..), History::Runs | History::Awaited) if has_booted => Some(History::BeforeBoot),
+        (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) if has_rebooted => None,
+        // A boot gives failed units a new chance, so their earlier failures no longer count. Only units get the history
+        // `Unrelated`.
+        (_, History::Unrelated) | (SubjectKey::Unit(_), History::GivenUp) if has_rebooted => None,
+        (SubjectKey::Container(..), History::Runs | History::Awaited) if has_rebooted => Some(History::BeforeBoot),
         // What ran on the former mount must be seen to work on the new one.
         (_, History::Runs) => Some(History::Awaited),
         _ => Some(history),

@@ -84,7 +84,8 @@ pub enum History {
     Awaited,
     /// The subject ran when the machine went down.
     BeforeBoot,
-    /// keelfs has ended the subject, and must start it again.
+    /// keelfs has ended the subject, and must start it again. [`decide`] only keeps this history; its caller sets it,
+    /// just before ending a container.
     Ended,
     /// The subject has failed while the mount worked, so the failure is unrelated to the mount.
     Unrelated,
@@ -115,7 +116,8 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// If `keelfs status` names the subject as restarting, keep that report. In a crash loop, a brief run ends nothing.
+    /// If `keelfs status` names the subject as restarting, keep that report. The subject may be in a crash loop, so a
+    /// brief run does not show that the problem is over.
     KeepReport,
     /// Have `keelfs status` name the subject. The following actions do that too.
     Report,
@@ -161,7 +163,8 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
         SubjectState::Changing if is_awaited => (Action::Report, history),
         SubjectState::Changing => (Action::Nothing, history),
 
-        // A unit has failed. It is started only if the mount may be the cause.
+        // A unit has failed. It is started only if the mount may be the cause: the unit has not worked since a failure
+        // of the mount, or the mount is new or has just had an outage, and the unit had not failed by itself before.
         SubjectState::Failed if is_awaited || (is_settling && history != Some(Unrelated)) => {
             start_at_most(UNIT_STARTS_MAX, Awaited)
         }
@@ -173,6 +176,7 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
         _ if history == Some(Ended) && !has_policy => (Action::Report, history),
         _ if history == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
         SubjectState::NotStarted if has_policy && history.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
+        // Without a history, the failed start may be months old.
         SubjectState::NotStarted if has_policy => (Action::Report, None),
         SubjectState::NotStarted | SubjectState::Crashed if is_awaited => (Action::Report, history),
         SubjectState::NotStarted | SubjectState::Crashed | SubjectState::Stopped => (Action::Nothing, None),
@@ -194,8 +198,8 @@ fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
     let history = match (fault, facts.policy) {
         // A deleted volume is no failure of the mount, so the subject is not awaited.
         (Fault::DeletedVolume, _) => Some(History::Runs),
-        // Such a loss suggests a partition. The successor then usually runs on another machine, so none is awaited
-        // here.
+        // A lost lock or lost changes suggest that a partition has cut this machine off. The supervisor then usually
+        // starts the successor on another machine, so this mount awaits none.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
         // keelfs never starts these containers itself, so their history stays as it is.
         (_, Policy::Supervised | Policy::Disposable) => facts.history,
