@@ -53,7 +53,8 @@ pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: 
 pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to: &TreePath) -> ExitResult {
     check(remote, given, from, Change::Unlink).await?;
 
-    // A directory that gets another parent changes too, because it has the entry `..`.
+    // A directory that gets another parent must itself be writable, because its entry `..` changes. `check` accepts any
+    // path in the tree, so for such an argument the query for the kind of file is saved.
     let keeps_parent = from.as_ref().parent() == to.as_ref().parent();
     let is_given_in_tree = matches!(given, GivenPath::Tree(_));
     if keeps_parent || is_given_in_tree {
@@ -98,6 +99,7 @@ fn run_step(
 fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
     let file = local.symlink_metadata().ok();
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
+    // If `local` is no directory, a restore creates or replaces the name, which changes only the parent.
     let change = if change == Change::Restore && !local.is_dir() { Change::Unlink } else { change };
     let is_write = matches!(change, Change::Write | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
@@ -114,6 +116,7 @@ fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
         check_writable(local)?;
     }
 
+    // `is_dir` follows a symbolic link. A removal takes away only the link, and nothing below the link's target.
     let is_recursive = change == Change::Restore || (change == Change::UnlinkAll && !is_link);
     Ok(if is_recursive && local.is_dir() { vec![local.into()] } else { Vec::new() })
 }

@@ -35,7 +35,8 @@ pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     let mode = match target.symlink_metadata() {
         Ok(old) if old.is_file() => {
             // A rename could replace even a read-only target, so check the permission here, as cp(1) would. The
-            // caller's own file with a single name is exempt: it may be an earlier copy of a read-only source.
+            // caller's own file is exempt: it may be an earlier copy of a read-only source. But a file with several
+            // names is never exempt, because `install` must write into that file instead of renaming.
             let is_own = old.uid() == geteuid().as_raw() && old.nlink() == 1;
             if !is_own {
                 access(target, Access::WRITE_OK)?;
@@ -53,7 +54,8 @@ pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
 /// Lets `create` make a file or a link under a hidden name in the directory of `target`. The name is removed when the
 /// result is dropped, unless `persist` has renamed it.
 pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -> Result<NamedTempFile<T>> {
-    tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(target.with_file_name("."), create)
+    let directory = target.with_file_name(".");
+    tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(directory, create)
 }
 
 /// Gives `target` the content of `copy`, if possible by an atomic rename.
@@ -101,7 +103,8 @@ fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
         fsetxattr(copy, name, &value[..value_bytes], XattrFlags::empty())?;
     }
 
-    // Only root keeps the set-user-ID, set-group-ID and sticky bits.
+    // The kernel takes the set-user-ID bit from a file when a user other than root writes to it. Likewise, only a copy
+    // by root keeps the bits beyond the permissions: set-user-ID, set-group-ID and sticky.
     let kept_bits = if geteuid().is_root() { 0o7777 } else { 0o777 };
     copy.set_permissions(Permissions::from_mode(old.mode() & kept_bits))
 }

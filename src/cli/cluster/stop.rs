@@ -26,6 +26,7 @@ pub fn stop(args: DirArgs, output: Output) -> ExitResult {
 
 /// `keelfs cluster destroy`
 pub fn destroy(args: DestroyArgs, output: Output) -> ExitResult {
+    // Unlike `stop`, this uses only the given directory, and never the cluster whose mount the caller works in.
     let cluster = ClusterDir::load(&args.at.dir)?;
     if !args.yes {
         confirm(&cluster)?;

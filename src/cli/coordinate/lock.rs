@@ -30,6 +30,7 @@ pub fn lock(args: LockArgs) -> ExitResult {
         for ((given, _), file) in args.publish.iter().zip(published) {
             access::check(&remote, given, file, Change::Unlink).await?;
         }
+        // The command may run for long, and the node that the user has named may fail. So use all nodes of the cluster.
         remote.with_all_nodes(async |tree| run(tree, &args, path, published).await).await
     })?;
     job::exit(code)
@@ -64,6 +65,7 @@ async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
 
 /// Waits for the lock, and then creates the published files.
 async fn acquire(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<Lock> {
+    // Refuse a path that ends with a slash, unless it is a directory.
     for file in published.iter().chain([path]) {
         paths::check_file(tree, file).await?;
     }

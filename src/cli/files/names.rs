@@ -41,6 +41,7 @@ fn entry_json(path: &TreePath, file: &Metadata) -> serde_json::Value {
 
 /// The entries of the directory at `path`. If that is another kind of file, the list has only this file, as in ls(1).
 async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Metadata)>> {
+    // `real` has the symbolic links in the parent directories resolved. The result keeps `path` as it was given.
     let real = &paths::followed_above(client, "list", path).await?;
     match client.read_dir(real).await {
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
@@ -61,8 +62,9 @@ pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -
     confirm(output, path, "created")
 }
 
-/// `mkdir --parents`. If the user gives an absolute local path, such as `/srv/shared/a`, this would silently create the
-/// mount point's path `/srv/shared` in the tree. So such a path is refused, unless the tree has that directory already.
+/// `mkdir --parents`. An absolute path is always a path in the tree. But the user may mean a local path through a
+/// mount, such as `/srv/shared/a`, and would then silently get the directories `/srv` and `/srv/shared` in the tree. So
+/// a path that begins with a mount point is refused, unless the tree has the mount point's path already.
 async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
     let is_absolute = matches!(given, GivenPath::Tree(_));
     if is_absolute && let Some(as_local_path) = MountedPath::if_known(path.as_ref()) {
@@ -80,12 +82,14 @@ pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let from = &paths[0];
     // The target as the user has named it. If it is a directory, the file's new path `to` is inside it.
     let named = &paths[1];
+    // Refuse `keelfs mv a.log /tmp` if `/tmp` is a directory only on this machine: the user may mean that directory.
     Box::pin(resolve::check_target(&remote, &args.from, from, &args.to, "use mv(1)")).await?;
 
     let rename = async |client: &Client| {
         let to = new_path(client, from, named).await?;
         Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
-        // The move replaces the named target, or else adds an entry to that directory.
+        // If `named` is the new path itself, the move creates or replaces that name. Otherwise `named` is a directory,
+        // which gets a new entry.
         let change = if to == *named { Change::Unlink } else { Change::Write };
         access::check(&remote, &args.to, named, change).await?;
         client.rename(from, &to).await?;
@@ -101,8 +105,9 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        // `named` is a symbolic link to a directory. The user probably means that directory, but the file would replace
-        // the link.
+        // `named` is no directory but leads to one, so it is a symbolic link. The user probably means that directory,
+        // but the file would replace the link. A source that leads to a directory too is not refused here, so one link
+        // to a directory can replace another.
         (Ok(_), Some(_))
             if leads_to_directory(named).await == Some(true) && leads_to_directory(from).await == Some(false) =>
         {
@@ -113,6 +118,7 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
         (Err(error), _) if error.kind() != ErrorKind::NotFound => return Err(error.during("find", named).into()),
         _ => named.clone(),
     };
+    // Refuse to move a file to `name/`, or a symbolic link onto its own target.
     paths::check_target(client, from, &to).await?;
     Ok(to)
 }

@@ -26,7 +26,7 @@ type SessionLabels = BTreeMap<SessionId, String>;
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, &args.path).await?;
     let tree = remote.tree().await?;
-    // `paths` has the path of the optional argument, translated into a path of the tree.
+    // Without a path in the arguments, `paths` is empty. Otherwise it has that one path, translated into the tree.
     let under = match args.path.as_ref().zip(paths.first()) {
         None => Ino::ROOT,
         Some((given, path)) => {
@@ -57,7 +57,8 @@ async fn fetch(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLab
     Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))
 }
 
-/// A file and its locks as JSON. Paths that are not UTF-8 are listed in hexadecimal, because JSON has only text.
+/// A file and its locks as JSON. `names` is the number of all the file's names, of which the paths may show only some.
+/// Paths that are not UTF-8 are listed in hexadecimal, because JSON has only text.
 fn json_of(file: &LockedFile, clients: &SessionLabels) -> Value {
     let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
         file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());

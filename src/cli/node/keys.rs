@@ -82,7 +82,8 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
     if !is_same(authority, Path::new(AUTHORITY)) {
         return;
     }
-    let announced = find::node_of_package().and_then(|local| block_on(announce(&local, name, &certificate)));
+    let own_node = find::node_of_package();
+    let announced = own_node.and_then(|own_node| block_on(announce(&own_node, name, &certificate)));
     if let Err(why) = announced {
         warn(&format!(
             "the nodes do not list this certificate until you run `keelfs invite --list` on this machine: {why}"
@@ -100,6 +101,7 @@ fn name_of(dir: &Path) -> String {
 pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
     // `--path` is a path in the tree, such as `/app`. Warn if it looks like a local path through a mount, such as
     // `/srv/shared/app`. That is no error, because a directory with that path in the tree may be created later.
+    // `meant` is the path in the tree to which the argument leads if it is read as a local path.
     if let Some(path) = path
         && let Some(meant) = MountedPath::if_known(path.as_ref()).and_then(|mounted| mounted.whole())
         && meant != *path

@@ -51,7 +51,8 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
 /// Open the log as a start of the node would, but without changing a byte of it.
 pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     let disk = ReadOnlyDisk::open(&directory.log()).context(|| format!("cannot read {}", directory.log().display()))?;
-    // `Pumped` starts no thread for the writer, which is not needed here.
+    // Nothing is appended here. So the log needs no thread for its writer, which `Pumped` leaves out, and no cache of
+    // recent entries.
     let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
@@ -77,7 +78,8 @@ fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -
     Ok(format!("{object}\n"))
 }
 
-/// The length of a body in bytes, and its first `bytes_shown` bytes in hexadecimal. An absent body was not loaded.
+/// The length of a body in bytes, and its first `bytes_shown` bytes in hexadecimal. If the entry was read without its
+/// body, as it is without `--body`, only the length is known.
 fn length_and_hex(body: &Body, bytes_shown: u64) -> (usize, String) {
     match body {
         Body::Absent(length) => (*length as usize, String::new()),

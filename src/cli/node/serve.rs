@@ -58,6 +58,7 @@ pub fn serve(args: ServeArgs) -> ExitResult {
 }
 
 fn run(args: &ServeArgs) -> ExitResult {
+    // `keelfs cluster` starts its nodes with this flag, which asks for a process session as in setsid(2).
     if args.own_session {
         detach_from_terminal()?;
     }
@@ -77,6 +78,7 @@ fn run(args: &ServeArgs) -> ExitResult {
         metrics: args.metrics.map(|address| monitor::Options {
             address,
             password: args.metrics_password.clone(),
+            // `--insecure-no-tls` declares the network as trusted, so the metrics need no password either.
             trusted: args.insecure_no_tls,
         }),
     };
@@ -90,6 +92,7 @@ fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     Ok(NodeMount {
         path: absolute(path)?,
         cluster: directory.cluster,
+        // `members` lists this node first.
         nodes: members(&directory).0.iter().map(ToString::to_string).collect(),
         keys: args.tls.as_deref().map(absolute).transpose()?,
         options: args.options.clone(),

@@ -111,7 +111,7 @@ impl ArchiveTarget {
 }
 
 /// Whether standard output is this file or pipe, as with `--to /dev/stdout`. A character device, such as `/dev/null`,
-/// does not count.
+/// does not count: it is opened as an [`ArchiveTarget::Stream`], so the report of the backup stays on standard output.
 fn is_standard_output(file: &Metadata) -> bool {
     let is_same_inode = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
     is_same_inode && !file.file_type().is_char_device()
@@ -131,6 +131,7 @@ impl UnfinishedFile {
 
         // A file of this name may exist. If it is locked, a running backup writes it. Otherwise an interrupted backup
         // has left it. Such a file is replaced instead of reused, because other users may have it open.
+        // The flags keep the open from following a symbolic link of this name, and from waiting for a named pipe.
         let leftover = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary);
         if let Ok(old) = leftover {
             lock(&old)?;
@@ -153,7 +154,8 @@ impl UnfinishedFile {
         self.file = File::open(&self.temporary).context(what)?;
 
         // The close has released the lock, so another backup may have replaced the file. The close may also have failed
-        // to store the file.
+        // to store the file. A shared lock is enough from now on, because it excludes the exclusive lock that another
+        // backup takes in `create`.
         let is_locked = flock(&self.file, FlockOperation::NonBlockingLockShared).is_ok();
         if !is_locked || self.file.metadata().context(what)?.len() != length {
             return Err(ExitError::failed(format!("{}: it was not stored, or another backup writes it", what())));

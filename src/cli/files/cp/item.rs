@@ -130,6 +130,7 @@ impl Copier<'_> {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => self.check_is_directory(endpoint, links).await,
                 Err(why) => Err(why).context(|| format!("cannot create {endpoint}")),
             },
+            // The root always exists, and has no parent in which it could be created.
             Endpoint::Tree(path) if path.is_root() => Ok(()),
             Endpoint::Tree(path) => match self.tree.make_directory(path, source.mode & 0o777).await {
                 Err(error) if error.kind() == client::ErrorKind::AlreadyExists => {
@@ -171,6 +172,7 @@ impl Copier<'_> {
         let Ok(Some(file @ FileInfo { kind: FileKind::File, .. })) = self.stat(to, Links::Keep).await else {
             return Ok(());
         };
+        // `file.ino` is an inode number of the tree if `to` is in the tree, or in a mount of it. It is used only then.
         let replaced = Some(Ino(file.ino));
         // Whether a local path leads into a mount of this tree, and there to the inode of `to`.
         let leads_to_replaced_inode =
@@ -188,6 +190,7 @@ impl Copier<'_> {
             }
             // `to` is in the tree, and the local link may lead there through a mount.
             (Endpoint::Local(link), _) => leads_to_replaced_inode(link),
+            // Two paths in the tree were handled at the top.
             _ => false,
         };
         if is_same { Err(paths::own_target(link, to)) } else { Ok(()) }

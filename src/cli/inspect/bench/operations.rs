@@ -218,6 +218,8 @@ fn unpack(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(files)
 }
 
+/// Opens a file, appends one line and closes it in each step, as `>>` in a shell does. One sync at the end makes the
+/// measured time include the lines that are still queued or cached.
 fn append(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
     let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;

@@ -167,8 +167,8 @@ pub fn fuse() -> Vec<Finding> {
 pub fn memory() -> Finding {
     let Some(memory) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
     let found = format!("{} of {} are in use", size(memory.used), size(memory.bytes));
-    // The use counts as close to the limit from 90 % on. The threshold is lower if an earlier measurement was close,
-    // but this check measures only once.
+    // Memory counts as nearly used up from 90 % on. A caller that measures repeatedly passes its previous result to
+    // `is_close`, which then keeps warning down to 80 %. This check measures only once, and so has no previous result.
     let was_close = false;
     let is_close = memory.is_close(was_close);
     Check::Memory.good_if(!is_close, found, "end other programs, or give the machine more memory")

@@ -45,8 +45,10 @@ const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let local = Arc::new(find::node(&args.local)?);
+    // A directory that `--data` names is checked even if it is missing. The default one exists only on a node.
     let has_data = args.local.data.is_some() || local.data.exists();
     let data = has_data.then(|| local.data.clone());
+    // The certificate directory is that of `--tls`, or else of `KEELFS_TLS`, or else of the settings.
     let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
     let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
 
@@ -71,7 +73,8 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
 /// Removes the findings that would distract from the real problem. `is_superseded`: `keelfs recover` has replaced the
 /// cluster of this machine's node.
 fn drop_misleading(findings: &mut Vec<Finding>, is_superseded: bool) {
-    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps.
+    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps, so the other
+    // findings are dropped if the check of the service has given such advice.
     if is_superseded && has_failed(findings, Check::Service) {
         findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
     }
@@ -152,6 +155,7 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     let deadline = Instant::now() + OVERVIEW_TIME;
     let remote = match find_cluster(args, local).await {
         Ok(remote) => remote,
+        // A usage error means that the arguments select no usable cluster, which is no fault of a connection.
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
@@ -164,8 +168,8 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     // An overview that has timed out is missing, like one that has failed.
     let overview = overview.unwrap_or(None);
 
-    let mounted_nodes = if is_own_cluster { nodes_of_this_client() } else { None };
-    let mut findings = nodes::check_responses(&probes, overview.as_ref(), mounted_nodes);
+    let client_list = if is_own_cluster { nodes_of_this_client() } else { None };
+    let mut findings = nodes::check_responses(&probes, overview.as_ref(), client_list);
     match &overview {
         Some(overview) => findings.extend(nodes::problems(overview, &probes).into_iter().chain(schedules(overview))),
         // A finding about the connections already explains why there is no overview.
@@ -211,9 +215,10 @@ fn schedules(overview: &Overview) -> Option<Finding> {
     }))
 }
 
-/// Programs find the snapshots in the virtual directory `.snapshots`. This checks that no real directory of that name
-/// hides them. Otherwise the finding mentions who can read old files there by default. That risk is not a bad finding,
-/// because a mount option removes it, and the options of other machines are unknown. `None`: no snapshot is known.
+/// Programs find the snapshots in the virtual directory `.snapshots`. The finding is bad if a real directory of that
+/// name hides them. If none does, the finding is good, and mentions who can read old files in `.snapshots` by default.
+/// That risk does not make the finding bad, because a mount option removes the risk, and the options of other machines
+/// are unknown. `None`: no snapshot is known.
 async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
     let tree = remote.tree().await.ok()?;
     if tree.snapshots().await.ok()?.is_empty() {

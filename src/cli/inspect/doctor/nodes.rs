@@ -63,8 +63,8 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
 }
 
 /// Checks that the named nodes respond, belong to one cluster, and are all of its members. If this machine is a client,
-/// `mounted_nodes` is the list of nodes with which its mounts start.
-pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, mounted_nodes: Option<NodeList>) -> Vec<Finding> {
+/// `client_list` is the list of nodes with which its mounts start.
+pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, client_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
     // If a node refuses this machine's certificate as revoked, that is the only finding.
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
@@ -74,7 +74,7 @@ pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, mounted_no
 
     let members: Vec<_> = overview.iter().flat_map(|overview| &overview.nodes).map(|node| &node.report).collect();
     let hosts = members.iter().map(|member| member.host.clone()).collect();
-    let mut findings = Vec::from_iter(mounted_nodes.and_then(|list| outdated_list(&list, hosts)));
+    let mut findings = Vec::from_iter(client_list.and_then(|list| outdated_list(&list, hosts)));
     findings.extend(probes.iter().filter_map(|probe| no_connection(probe, &members)));
     findings.extend(mixed_clusters(probes));
 
@@ -82,6 +82,7 @@ pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, mounted_no
         let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
         let respond = if reached.len() == 1 { "responds" } else { "respond" };
         findings.push(check.good(format!("{} {respond}", list_of(&reached))));
+        // Every probe has succeeded, so a member that was not reached is one that the user has not named.
         let unprobed: BTreeSet<NodeId> =
             members.iter().map(|member| member.id).filter(|member| !reached.contains(member)).collect();
         if !unprobed.is_empty() {
@@ -145,8 +146,8 @@ fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Opti
     let check = match problem.name {
         // `check_responses` reports a node whose probe has failed.
         "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
-        // `clocks` compares each probed node with this machine. That also covers the problem that names no node, which
-        // says that this machine's own clock is wrong.
+        // `clocks` compares each probed node with this machine, and so covers the problem of a node that has a probe. A
+        // problem without a node's report says that this machine's own clock is wrong, which `clocks` shows too.
         "wrong-clock" if probe.is_some() || report.is_none() => return None,
         "wrong-clock" => Check::Clock,
         "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,

@@ -52,6 +52,7 @@ impl Verdict {
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
         let (overview, _has_majority) = timeout(args.timeout / 10 * 9, ask_cluster).await.unwrap_or(Err(late))?;
 
+        // `unready` marks a voter on which the majority cannot rely.
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
         // Some faults show only in a node's metrics. So a node that has not sent them is not known to be ready.
         let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
@@ -107,8 +108,8 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state that was printed last,
-/// by this check or an earlier one.
+/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state of the last printed
+/// verdict. If this verdict is suppressed, that is the state which an earlier run has saved in the file of `--news`.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
@@ -127,7 +128,8 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
             return Err(why);
         }
     };
-    // The order comes first, because it needs the counts that `observe` clears when there is news.
+    // The history counts how many checks have found each new problem, and `newest_first` sorts by these counts. So it
+    // must run before `observe`, which clears the counts when there is news.
     let order = history.newest_first(&verdict.problems);
     let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
@@ -166,6 +168,7 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
     let mut has_told_why = false;
     loop {
         let verdict = match Verdict::of(args).await {
+            // Waiting does not mend a usage error, as when no cluster is named. After any other error, try again.
             Err(why) if why.exit == Exit::Usage => return Err(why),
             found => found.unwrap_or_else(Verdict::without_answer),
         };
