@@ -59,7 +59,8 @@ pub async fn for_path(remote: &Remote, path: &TreePath) -> Option<String> {
 }
 
 /// Words the hint. `paths` has each absolute path that the user gave, and the place in a mount to which the same text
-/// leads as a local path. `None`: no path would mean another file of this cluster if it were read so.
+/// leads as a local path. The hint suggests the path in the tree of each such place, unless the user gave just that
+/// path, or this client cannot reach the place. `None`: there is nothing to suggest.
 async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Option<String> {
     let mut words = Vec::new();
     for (path, mounted) in paths {
@@ -72,8 +73,8 @@ async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Opt
     (!words.is_empty()).then(|| format!("did you mean {}?", words.join(" and ")))
 }
 
-/// The paths in the tree among a subcommand's arguments. They are found by the types of the parsed values, so that this
-/// function need not know the subcommands.
+/// The absolute paths among a subcommand's arguments that the subcommand takes as paths in the tree. They are found by
+/// the types of the parsed values, so that this function need not know the subcommands.
 fn absolute_paths(matches: &ArgMatches) -> Vec<TreePath> {
     let mut given: Vec<GivenPath> = values(matches).collect();
     // These pairs are the values of `lock --publish FILE=VALUE`.

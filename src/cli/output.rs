@@ -33,6 +33,7 @@ impl Output {
         } else {
             text()
         };
+        // `raw` returns whether the output still has a reader. That does not matter here.
         raw(line.as_bytes())?;
         raw(b"\n").map(drop)
     }

@@ -39,6 +39,8 @@ pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
 /// Check a path that is removed or moved: it must end with the file's own name, and with a slash only if the file is a
 /// directory.
 pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
+    // The first two errors object to the name by which the user calls the file. The root has no name that the user
+    // could give instead, so these errors do not apply to it.
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
@@ -132,8 +134,8 @@ pub fn is_directory(local: &Statx) -> bool {
 
 /// The file of this machine to which `link` leads, if the link leaves the tree.
 pub async fn outside_target(tree: &Client, link: &TreePath) -> Option<Statx> {
-    // Follow the link's absolute target. If the tree cannot tell that target, let the kernel follow the link in a
-    // mount.
+    // `way_out` gives the local path to which a link with an absolute target leads. It gives none for other links, such
+    // as one whose `..` leads above the root. Then take the link's own path in a mount, and let the kernel follow it.
     let local = tree.way_out(link).await.or_else(|| local_path(link))?;
     local_target(&local)
 }
@@ -147,7 +149,8 @@ pub async fn followed(tree: &Client, action: &str, path: &TreePath) -> ExitResul
     Ok(real)
 }
 
-/// Like [`followed`], but a link at the end of the path is followed only if a slash comes after it.
+/// Like [`followed`], but only for the links in the directories above the path's last name. A link that is the last
+/// name is followed only if a slash comes after it.
 pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> ExitResult<TreePath> {
     if path.spelling().is_directory {
         return followed(tree, action, path).await;

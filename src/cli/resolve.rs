@@ -53,6 +53,8 @@ pub async fn all(
         with_mounts.push((path, mounted(path, args.timeout)?));
     }
 
+    // Unless the user names a cluster, the first mount's cluster is preferred if all paths are local. With a path in
+    // the tree among them, the cluster is searched in the usual order, as it would be for that path alone.
     let are_all_local = with_mounts.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
     let first_mounted = with_mounts.iter().find_map(|(_, found)| found.as_ref());
     let remote = match first_mounted {
@@ -126,13 +128,15 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
             return Err(error(Exit::NotFound, typed, &why));
         }
     }
+    // The checks in `paths` need to know how the user has spelled the path: whether it ends with a slash or a dot, and
+    // whether it is an alias, whose last name is not the file's name in the tree, as with a mount point.
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
 }
 
 /// Turns a path from the root of the whole tree into a path from the top of `scope`. `None`: it is outside the scope.
 fn in_scope(whole: &TreePath, scope: &TreePath) -> Option<TreePath> {
-    let below = whole.as_ref().strip_prefix(scope).ok()?;
-    Some(TreePath::root().join(below.as_os_str().as_bytes()))
+    let from_scope = whole.as_ref().strip_prefix(scope).ok()?;
+    Some(TreePath::root().join(from_scope.as_os_str().as_bytes()))
 }
 
 /// Whether two inode numbers, one seen by this client and one by a mount, may be of the same directory. Each of the two
@@ -151,8 +155,11 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
         GivenPath::Either(from_root, typed) if from_root != path => typed,
         _ => return Ok(()),
     };
+    // The check compares the link's mount with the link's target in the tree. If either is unknown, the check passes.
     let Some(MountedPath { mount, .. }) = MountedPath::if_known(typed) else { return Ok(()) };
     let Ok(target) = remote.tree().await?.real_path(path).await else { return Ok(()) };
+    // `target` begins at the top of the scope. `mount.top()`, the directory that the mount shows, begins at the root of
+    // the whole tree.
     let whole_target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
     let is_above_mount = mount.top().is_some_and(|top| !whole_target.as_ref().starts_with(top));
     let is_in_other_mount = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
@@ -257,13 +264,13 @@ async fn disambiguate(
     let local_ino = typed.symlink_metadata().ok().map(|local| Ino(local.ino()));
     let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
     match MountedPath::if_known(".".as_ref()) {
-        // The user works in a mount without an origin, whose root need not be the root of this client's tree. The two
-        // meanings are different files, so the next arm must not apply: the path stays ambiguous.
+        // The user works in a mount without an origin. In the next arm, `is_root` would assume that the root of such a
+        // mount is the root of this client's tree. But the two meanings are different files, so the path is ambiguous.
         Some(working) if working.mount.origin.is_none() && are_different_files => {}
         // The user works in the root of the tree, where `from_root` begins too.
         Some(working) if is_root(remote, &working).await => return Ok(from_root.clone()),
         // The user works outside of all mounts, and has typed `mnt/note`. If the tree has no `/mnt`, then `/mnt/note`
-        // could only fail.
+        // could only fail. That does not hold for a path of one name, such as `mnt`: the subcommand may create `/mnt`.
         None if top_directory != *from_root && paths::inode(tree, &top_directory).await?.is_none() => return as_local,
         _ => {}
     }

@@ -131,15 +131,16 @@ async fn run_after_changes(
     output: Output,
 ) -> ExitResult {
     // The first run gets the events that `--since` or `--initial` asks for. Without these flags it gets `rescan`,
-    // because anything may have changed before the start.
+    // because anything may have changed before the start. If the history that `--since` asks for is gone, the
+    // subcommand fails, as the help of that flag says.
     let mut events = match args.since {
         Some(_) => next_events(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),
         None => vec![rescan(&watcher, path)],
     };
 
-    // SIGTERM is caught, and acted on only between two runs. So a running command completes, and does not overlap with
-    // the command of a restarted `keelfs watch`.
+    // From here on, SIGTERM is caught, and acted on only between two runs. So a running command completes, and does not
+    // overlap with the command of a restarted `keelfs watch`.
     let mut terminated = listen(Signal::TERM)?;
     loop {
         run_command(command, &lines(&events, output))?;
@@ -184,7 +185,7 @@ fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {
     Command::new("/bin/sh").arg("-c").arg(command).stdin(file).status()
 }
 
-/// The event that says that anything at or below `path` may have changed.
+/// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is 0.
 fn rescan(watcher: &Watcher, path: &TreePath) -> Event {
     Event { index: watcher.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
 }

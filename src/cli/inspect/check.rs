@@ -34,7 +34,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 struct NodeResult {
     id: NodeId,
     address: SocketAddr,
-    /// The address as the members know it.
+    /// The address as the members know it. Unlike `address`, it has the machine's name if the node has joined with one.
     host: String,
     /// The hash of the node's state at the compared index, in hexadecimal.
     state_hash: Option<String>,
@@ -106,6 +106,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         state_hash: None,
         error: report.error.clone(),
         broken: None,
+        // The node's last scrub was not requested by this check, so it is shown only if it has left damage unrepaired.
         scrub: report.scrub.clone().filter(|scrub| scrub.damaged > scrub.mended),
         data_missing: report.data_missing.clone(),
         is_down: !report.responds(),
@@ -164,6 +165,7 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
 async fn refresh_missing_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
     let reports = remote.reports(roster).await;
     for node in nodes {
+        // A report without the node's metrics cannot tell whether a file is missing, so the earlier result then stays.
         let answered = reports.iter().find(|report| report.id == node.id && report.responds() && !report.lacks_metrics);
         if let Some(report) = answered {
             node.data_missing.clone_from(&report.data_missing);
@@ -292,6 +294,7 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     if !was_repaired {
         "Run `keelfs check --repair`"
     } else if data_nodes.clone().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
+        // Some data node has read all its data, and has no damage left.
         "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
          replace the damaged node (docs/membership.md)"
     } else if data_nodes.clone().any(|node| node.is_down) {
@@ -327,7 +330,7 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     let incomplete = nodes_with(|node| node.data_missing.is_some());
     let broken = nodes_with(|node| node.broken.is_some());
     let down = nodes_with(|node| node.is_down);
-    let late = nodes_with(|node| node.error.is_some() && !node.is_down);
+    let running_with_error = nodes_with(|node| node.error.is_some() && !node.is_down);
 
     let mut parts = Vec::new();
     if !damaged.is_empty() {
@@ -362,9 +365,9 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     if !down.is_empty() {
         parts.push(format!("not compared: node {}, which is down. Start it, or if it is lost, replace it", list(down)));
     }
-    if !late.is_empty() {
+    if !running_with_error.is_empty() {
         let advice = "If `keelfs status` shows no fault, give it more time with --timeout";
-        parts.push(format!("not compared: node {}, which runs. {advice}", list(late)));
+        parts.push(format!("not compared: node {}, which runs. {advice}", list(running_with_error)));
     }
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }

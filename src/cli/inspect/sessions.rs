@@ -22,7 +22,8 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let tree = find::cluster(&args)?.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     let delegations = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
-    // Nodes of earlier releases do not report the activity of clients.
+    // Nodes of earlier releases do not report the activity of clients. If this request fails, for that or any other
+    // reason, the sessions are listed without the clients' releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = clients::clients(&activity);
 
@@ -71,6 +72,7 @@ fn json_of(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[Cli
     })
 }
 
+/// The table of all sessions. [`columns`] leaves out each column that has only dashes.
 fn table(sessions: &[SessionEntry], delegations: &[DelegationEntry], reports: &[ClientReport]) -> String {
     let heads = [
         "SESSION",
@@ -99,6 +101,7 @@ fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientR
         format!("{} ago", duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
         count_cell(entry.locked),
         count_cell(entry.ephemeral),
+        // The deleted files are those that have lost their last name, and that the client may still have open.
         count_cell(entry.nameless),
         delegation.map_or("-".into(), borrowed_cell),
         awaited_path.map_or("-".into(), for_stdout),

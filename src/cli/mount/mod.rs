@@ -43,7 +43,8 @@ const REMOUNT: &str = "remount";
 pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
     // Use this machine's certificate by default. But if keelfs itself has started this process, the parent has already
     // chosen, and no certificate among the arguments means that there is none.
-    if args.keys_directory().is_none() && !args.own_session {
+    let is_started_by_keelfs = args.own_session;
+    if args.keys_directory().is_none() && !is_started_by_keelfs {
         args.tls = find::keys_for(&args.export.nodes);
     }
     let mounted = try_mount(&args, output);
@@ -57,6 +58,7 @@ pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
 }
 
 fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
+    // With --tell, this process detaches later, when the parent stops waiting. Until then, Ctrl-C must end both.
     if args.own_session && !args.tell {
         detach_from_terminal()?;
     }
@@ -89,6 +91,7 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
             point.close();
         }
     }
+    // The open file of another namespace would keep that namespace alive for as long as this process serves the mount.
     drop(namespace);
 
     if args.fake {
@@ -129,8 +132,8 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
 /// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    // If this machine mounts there at boot, the local directory stays closed to programs. Otherwise a container engine
-    // would create its volumes on the local disk.
+    // If this machine mounts there at boot, the local directory stays closed to programs, unless the user asks with
+    // --unlock to open it. In an open directory, a container engine would create its volumes on the local disk.
     let stays_closed = !args.unlock && points::is_permanent(&dir);
     let afterwards = if stays_closed { points::Afterwards::Unchanged } else { points::Afterwards::Open };
     points::sync_and_release(&dir, args.lazy, afterwards)?;

@@ -33,6 +33,7 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
                 Some(address) => address,
                 None => local.address()?,
             };
+            // The check takes the member that a new node replaces. `keelfs join` only adds a node.
             let replaced_node = None;
             check_new_address(&remote, &node_address, replaced_node).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };

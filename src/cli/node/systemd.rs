@@ -15,6 +15,7 @@ pub fn run(command: SystemdCommand) -> ExitResult {
         // Mounts a line of `/etc/fstab` again whenever the process of its mount is killed.
         SystemdCommand::Remount => remount::watch(),
         // At shutdown: stops the services, the mounts and the node in this order, while the network is still up.
+        // `keys_for` finds this machine's certificate for a line of `/etc/fstab` that names none.
         SystemdCommand::Shutdown => block_on(shutdown::shut_down(find::keys_for)),
     }
 }

@@ -81,10 +81,12 @@ impl Disk {
         job.write(&source, start).await
     }
 
-    /// The root directory and the log index of the snapshot with this name.
-    async fn snapshot(&self, live: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
+    /// The root directory and the log index of the snapshot with this name. `last_state` is the node's newest tree.
+    async fn snapshot(&self, last_state: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
         let what = format!("the snapshot '{}'", printable(name.as_bytes()));
-        let all = live.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
+        // The query lists the snapshots in which one directory is at or below another. With the root as both of these
+        // directories, it lists all snapshots.
+        let all = last_state.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
         let all = all.map_err(|failure| ExitError::call("read", &what, &failure))?;
         if let Some(snapshot) = all.iter().find(|snapshot| snapshot.name.as_bytes() == name.as_bytes()) {
             return Ok((snapshot.directory.ino, snapshot.index));
@@ -140,6 +142,8 @@ impl Disk {
                 "lacks damaged files ({files}); any intact parts of them are in it as NAME{DAMAGED_SUFFIX}"
             ));
         }
+        // This damage is in the log itself, not in the contents of files. The state was rebuilt only up to the first
+        // unreadable entry.
         if !self.tree.damage.is_empty() {
             lacks.push(format!("may lack changes that the node had after entry {entry}"));
         }

@@ -3,9 +3,9 @@
 //! An incremental backup is useful only together with the backup that it continues. For example, `--since full.tar` is
 //! refused if `full.tar` is a backup of another directory, or if the new archive would replace `full.tar`.
 //!
-//! Each backup begins with a [`Start`], which describes it: its cluster, its directory, the log `entry` as of which it
-//! shows the files, and for an incremental backup the entry `since` which it has the changes. Below, `new` describes
-//! the backup that is being made, and `old` an earlier one.
+//! Each backup begins with a [`Start`], which names its cluster and its directory. The field `entry` is the log entry
+//! as of which the backup shows the files. An incremental backup also has `since`, and contains the changes after that
+//! log entry. Below, `new` describes the backup that is being made, and `old` an earlier one.
 
 use crate::archive::Start;
 use crate::backup::series::start_of;
@@ -59,9 +59,9 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     let Some(old) = start_of(file).ok().filter(is_of_same_directory) else { return Ok(()) };
     let is_old_full = old.since.is_none();
     let is_needed = match since {
-        // An index does not say which archive is continued, and a script that passes one may have copied that archive
-        // elsewhere, or may reuse the file names of older backups. So protect only a full backup that reaches the
-        // index.
+        // The number of an entry does not say which archive is continued. A script that passes a number may have copied
+        // that archive elsewhere, or may reuse the file names of older backups. So protect only a full backup that was
+        // made at or after that entry.
         Since::Entry(entry) => is_old_full && *entry <= old.entry,
         // Protect any full backup of this directory, and the incremental backup that the new one continues directly.
         Since::Archive(_) => is_old_full || new.since == Some(old.entry),

@@ -31,7 +31,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// How long to wait for the lock while another machine makes its backup. systemd ends that machine's run earlier.
+/// How long to wait for the lock while another machine makes its backup. This outlasts a run that systemd has started,
+/// because systemd ends such a run after 23 hours.
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
@@ -168,14 +169,15 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // The backup has failed, perhaps because the directory is full. After a chain has ended early, more than `keep`
-        // chains stay, and may take the space that the next full backup needs. The oldest chain is deleted only after
-        // further backups, so the directory would stay full. To get out of this, try an incremental backup instead,
-        // which is smaller, even though the newest chain already has all its planned increments.
+        // The backup has failed, perhaps because the directory is full. If a chain is short or damaged, more than
+        // `keep` chains stay, and the extra ones may take the space that the next full backup needs. Old chains are
+        // deleted only after a successful backup, so the directory would stay full.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);
         }
+        // If a regular full backup has failed, try an incremental backup instead, which is smaller. The newest chain
+        // already has all its planned increments, so look for a base with a plan that allows longer chains.
         if is_full_backup_due
             && let Ok(Some(base)) = self.plan.with_longest_chains().base(series, &subject, &mut progress())
         {

@@ -29,7 +29,7 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The outcome of this machine's last run.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LastRun {
-    /// The newest archive that this machine has made.
+    /// The newest archive that this machine has made. It is from an earlier run if the last run has made none.
     pub archive: Option<PathBuf>,
     /// The error message, if the run has failed.
     pub failure: Option<String>,
@@ -46,9 +46,12 @@ pub fn load() -> ExitResult<Option<Plan>> {
     let what = || format!("cannot use {SETTINGS}");
     match fs::read_to_string(SETTINGS) {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
-        text => toml::from_str(&text.context(what)?).context(what).map_err(|why| {
-            ExitError::failed(format!("{}; write it again with `keelfs nightly on DIR`", why.message.trim_end()))
-        }),
+        text => {
+            let plan = toml::from_str::<Plan>(&text.context(what)?).context(what);
+            plan.map(Some).map_err(|why| {
+                ExitError::failed(format!("{}; write it again with `keelfs nightly on DIR`", why.message.trim_end()))
+            })
+        }
     }
 }
 

@@ -48,6 +48,8 @@ async fn run(
     mut sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
+    // The first archive says what was saved, and the last one says as of which entry the files are restored. An archive
+    // of another program has no start.
     let first_start = sources.first().and_then(|source| source.start.clone());
     let last_start = sources.last().and_then(|source| source.start.clone());
     let entry = last_start.as_ref().map(|start| start.entry);
@@ -76,15 +78,17 @@ async fn run(
     let archives = sources.len();
     let mut signals = Signals::listen()?;
 
-    // Programs may keep the former files open. This filter selects those files, for a warning after the restore. If the
-    // backup was made of this same path, they include the files of a directory that was deleted there earlier.
+    // After the restore, programs may still have the replaced files open. This filter selects those files, for a
+    // warning. If the backup was made of this same path and the target is missing, somebody may have deleted the target
+    // while it was in use. The filter then selects the directories that were deleted in the target's parent.
     let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
 
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
-    // The upload can fail as soon as it exceeds a limit of the target, such as a quota. It must not if a later archive
-    // may delete the excess. With `--only`, just the files that remain at the end are uploaded.
+    // With `checks_limits`, the upload fails as soon as it exceeds a limit of the target, such as a quota. That would
+    // be wrong with several archives, because a later archive may delete the excess. With `--only` there is no such
+    // excess: just the files that remain at the end are uploaded.
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;

@@ -77,7 +77,7 @@ fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Res
     let mut change = [0; FILE_BYTES];
     // For each follower, the number of changes that it has not confirmed yet.
     let mut unconfirmed = vec![0_usize; followers.len()];
-    // The leader and so many followers are a majority: with four followers, two of them.
+    // How many followers form a majority together with the leader. With five nodes, two of the four followers do.
     let followers_needed = followers.len().div_ceil(2);
     loop {
         client.read_exact(&mut change)?;

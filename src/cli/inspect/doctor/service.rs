@@ -50,7 +50,11 @@ fn without_data(settings: &Settings) -> Option<Finding> {
         return Some(CHECK.skipped(found));
     };
     // Only a client has the file `NODES`, which lists the nodes that it mounts.
-    if Path::new(NODES).exists() || Keys::load(keys).ok()?.role() == Role::Client {
+    if Path::new(NODES).exists() {
+        return None;
+    }
+    let role = Keys::load(keys).ok()?.role();
+    if role == Role::Client {
         return None;
     }
     let found = format!("this machine has a node certificate, but {} contains no node", settings.data.display());
@@ -109,6 +113,7 @@ fn has_file_open_in(node: &Daemon, data: &Path) -> bool {
 /// clock. A file's time is from the wall clock instead, so this compares how long ago both events were.
 fn are_settings_newer(started_microseconds: &str) -> bool {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+    // If the time of the start is unknown, the node counts as started just now, so that the result is `false`.
     let started = started_microseconds.parse().map_or(now, Duration::from_micros);
     let node_age = now.saturating_sub(started);
     let changed = std::fs::metadata(SETTINGS).and_then(|file| file.modified());

@@ -61,8 +61,8 @@ impl CheckHistory {
     }
 
     /// The order in which a message shows these problems, as positions in the slice. New problems come before all
-    /// others, and each of the two groups is sorted by severity. Among equally severe new problems, the one with the
-    /// highest count comes first, because that one has caused the message.
+    /// others, and within each of the two groups the worst severity comes first. Among equally severe new problems, the
+    /// one with the highest count comes first, because that one has caused the message.
     pub fn newest_first(&self, problems: &[Problem]) -> Vec<usize> {
         let keys = keys(problems);
         let mut positions: Vec<usize> = (0..problems.len()).collect();
@@ -70,6 +70,7 @@ impl CheckHistory {
             let key_if_new = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
             let is_told_or_notice = key_if_new.is_none();
             let count = key_if_new.and_then(|key| self.differences.get(key).copied());
+            // The lowest value comes first: `false` before `true`, and the worst `Severity` before the others.
             (is_told_or_notice, problems[*position].severity, Reverse(count))
         });
         positions
@@ -85,6 +86,7 @@ impl CheckHistory {
         }
 
         self.silent_checks = self.silent_checks.saturating_add(1);
+        // A reminder repeats a problem of the last message. If none of those is present, there is nothing to repeat.
         let has_lasting_problem = !self.told.is_disjoint(&present);
         let is_reminder_due = has_lasting_problem && self.silent_checks >= REMINDER_CHECKS;
         let has_news = is_reminder_due || self.differences.values().any(|checks| *checks >= checks_min);
