@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Make all earlier changes of the path's mount durable.
+/// Make all earlier changes of the path's mount durable. On keelfs, an `fsync` of any one file or directory does that.
 pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
     let failed = |why| explain(why, path, &action);

@@ -61,15 +61,15 @@ impl FstabLine {
     }
 }
 
-/// The lines that show the tree, with the bind mounts last. Their paths are not accessed, because a mount may be dead
-/// or wait for its cluster.
+/// The lines that show the tree, with the bind mounts last. This function compares the paths in the lines, but does not
+/// access them, because a mount there may be dead or wait for its cluster.
 pub fn lines() -> Vec<FstabLine> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
     let mount_of_node = settings::path_of_package("mount");
     select(&String::from_utf8_lossy(&text), mount_of_node)
 }
 
-/// The mounts of the cluster of which `keelfs setup` has made this machine a client.
+/// If `keelfs setup` has made this machine a client of a cluster, the lines that mount that cluster.
 pub fn lines_of_client() -> Vec<FstabLine> {
     let Some(nodes) = nodes_of_client() else { return Vec::new() };
     lines().into_iter().filter(|line| line.names_any(&nodes)).collect()

@@ -20,7 +20,8 @@ pub type Device = (u32, u32);
 /// The mounts that one process sees.
 pub struct MountTable(pub Vec<MountInfo>);
 
-/// How a process sees the local directory that a mount of the host hides. If both variants apply, the later one counts.
+/// How a process sees the local directory that a mount of the host hides. If a process has volumes of both kinds,
+/// `Inside` counts: it is the greater variant, which `max` picks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LocalView {
     /// The process has a volume above the local directory, such as `/srv`.
@@ -58,7 +59,8 @@ impl MountTable {
 
     /// How this namespace shows the local directory that one mount of the host hides.
     fn view_under(&self, mount: &MountInfo, host: &MountTable) -> Option<LocalView> {
-        // `local` is the file system that has the mount point, and `hidden` is the mount point's path within it.
+        // `local` is the file system that has the mount point, and `hidden` is the mount point's path within it. If the
+        // mount point is itself in a keelfs mount, no local directory is hidden.
         let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
         let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
         let volumes = self.0.iter().filter(|volume| volume.device == local.device);
@@ -87,10 +89,13 @@ impl MountTable {
 
     /// Whether an entry is a copy of one of these mounts of the host, to which the kernel propagates the unmount.
     fn follows_host(&self, entry: &MountInfo, of_host: &[MountInfo]) -> bool {
+        // A copy shows the same directory as the original. Its path may have a prefix: a container that sees all files
+        // of the host may have `/srv/shared` at `/host/srv/shared`.
         let is_copy_of = |original: &MountInfo| {
             original.root == entry.root && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
         };
-        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it.
+        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it. The kernel propagates an
+        // unmount through the parent of the unmounted mount, so the entry's parent must be linked too.
         let gets_propagation = entry.is_linked && self.parent_of(entry).is_some_and(|parent| parent.is_linked);
         gets_propagation && of_host.iter().any(is_copy_of)
     }

@@ -34,13 +34,14 @@ impl MountUser {
     /// The service of the system to which the process belongs.
     pub fn service(&self) -> Option<&str> {
         // In a path such as `/system.slice/web.service/worker`, the unit is the first name that is not a slice.
+        // `skip(1)` drops the empty text before the leading slash.
         let mut units =
             self.cgroups.iter().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
         units.find(|unit| unit.ends_with(".service"))
     }
 }
 
-/// The users of these mounts of the host, without keelfs's own processes.
+/// The processes that use these mounts of the host. This process and the processes that serve mounts are left out.
 pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
     // The children of a mount's process belong to keelfs too: a mount with the option `notify` starts a helper.

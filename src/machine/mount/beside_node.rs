@@ -74,6 +74,7 @@ impl LastAttempt {
             // If the node knows no process, somebody else has mounted the directory since the attempt.
             return self.process.map_or(OwnMount::Foreign, OwnMount::Served);
         }
+        // The process mounts at once, but answers requests and announces itself only when it has reached the cluster.
         let state = if mount.is_some() { "it has not reached the cluster yet" } else { "nothing is mounted there" };
         OwnMount::Down(self.error.clone().unwrap_or(state.into()))
     }
@@ -135,8 +136,8 @@ impl NodeMount {
         Ok(())
     }
 
-    /// The process that serves the mount. After a lazy unmount the result is `None`, although that process may still
-    /// run.
+    /// The process that serves the mount. `None` if no keelfs mount is at the path. So after a lazy unmount the result
+    /// is `None`, although the process of the unmounted mount may still run.
     pub fn server(&self) -> Option<Daemon> {
         let path = points::absolute(&self.path).ok().filter(|path| points::found(path) == Found::Ours)?;
         Daemon::find(&Service::Mount { path, cluster: self.cluster })
@@ -183,7 +184,9 @@ impl NodeMount {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // Nothing is mounted, so a user has unmounted. A killed process leaves its mount in the kernel's table.
+                // `Ok` may also hide a kill, because a process that the node has only found has no known exit status.
+                // The kernel's table tells the cases apart: a killed process leaves its mount there. So if the mount is
+                // gone, a user has unmounted it.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());
@@ -265,7 +268,8 @@ impl NodeMount {
 }
 
 /// Waits for the mount's process. If the process fails, the error quotes its last output: the end of the file `log`
-/// after byte `log_from`, or without such a file, its last line in the journal.
+/// after byte `log_from`. Without such a file, it quotes the process's last line in the journal, unless a signal has
+/// ended the process.
 fn wait_for_child(mut child: Child, log: Option<PathBuf>, log_from: u64) -> ExitResult {
     let status = child.wait().context(cannot_wait)?;
     let last_output = match (status.code(), log) {
@@ -285,6 +289,7 @@ fn cannot_wait() -> String {
 /// The last line that a process has logged to the journal, as the end of an error message.
 fn last_line_in_journal(pid: u32) -> ExitResult<String> {
     let journal = |arguments: &[&str]| programs::run(Command::new("journalctl").args(arguments), ANSWER_TIMEOUT);
+    // Wait until the journal has stored all lines that it has received.
     journal(&["--sync"])?;
     let line = journal(&["--boot", "--quiet", "--lines=1", "--output=cat", &format!("_PID={pid}")])?;
     Ok(format!(": {line}"))

@@ -52,20 +52,20 @@ pub fn record_if_unknown(path: &Path) {
 
 /// The recorded mount points of this boot. A mount may be gone, and another file system may have its device by now.
 fn records() -> BTreeMap<Device, PathBuf> {
-    let boot = boot_line();
+    let boot_line = boot_line();
     let Ok(entries) = fs::read_dir(RECORDS) else { return BTreeMap::new() };
-    entries.filter_map(|entry| read_record(&entry.ok()?, &boot)).collect()
+    entries.filter_map(|entry| read_record(&entry.ok()?, &boot_line)).collect()
 }
 
-/// The device and the mount point of a record. `None` unless the record begins with the line `boot`.
-fn read_record(entry: &fs::DirEntry, boot: &str) -> Option<(Device, PathBuf)> {
+/// The device and the mount point of a record. `None` for a record of an earlier boot, which has another `boot_line`.
+fn read_record(entry: &fs::DirEntry, boot_line: &str) -> Option<(Device, PathBuf)> {
     let text = fs::read(entry.path()).ok()?;
-    let path = OsStr::from_bytes(text.strip_prefix(boot.as_bytes())?);
+    let path = OsStr::from_bytes(text.strip_prefix(boot_line.as_bytes())?);
     let device = parse_device(entry.file_name().to_str()?)?;
     Some((device, path.into()))
 }
 
-/// The devices of the mounts that were made at this path during this boot.
+/// The devices of the mounts that were made at this path during this boot, unless their records have been overwritten.
 pub fn recorded_at(path: &Path) -> BTreeSet<Device> {
     records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
@@ -78,8 +78,8 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // The machine may still show a replaced mount elsewhere, as through a bind mount. Leave that mount out, because
-    // every process sees it.
+    // The machine may still show a replaced mount elsewhere, as through a bind mount. Leave that mount out. Otherwise
+    // the caller, who looks for the users of these devices, would find the device in the table of every process.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
@@ -136,15 +136,16 @@ impl Search {
     /// processes see it without having it as a volume. Such an entry *mirrors* that of the machine, and does not count.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
-        let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
+        let entries_of_own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
             // Skip living mounts early, because the comparisons below are slow with hundreds of bind mounts.
             if self.living.contains(&mount.device) {
                 continue;
             }
-            // The request goes to `link`, a path through `/proc/PID/root`. If that path passes through the mount that
-            // this process serves, its lookup would make this process wait for itself.
-            let is_behind_own = own.iter().any(|own| mount.link.starts_with(&own.link) && mount.link != own.link);
+            // `is_dead` sends its request to `mount.link`, a path through `/proc/PID/root`. If that path passes through
+            // the mount that this process serves, its lookup would make this process wait for itself.
+            let lies_strictly_below = |own: &DeviceUse| mount.link.starts_with(&own.link) && mount.link != own.link;
+            let is_behind_own = entries_of_own.iter().any(|own| lies_strictly_below(own));
             if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
                 return true;
             }
@@ -154,6 +155,7 @@ impl Search {
 
     /// Whether one of these files of the process is on a dead mount.
     pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<DeviceUse>) -> bool {
+        // The files may be on any file system. Only a record shows that a device has belonged to a keelfs mount.
         files.retain(|file| self.recorded.contains(&file.device));
         // Another file system may have got the device number since the record was written.
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))

@@ -36,8 +36,8 @@ pub struct MountPoint {
 impl MountPoint {
     /// The directory at this path, which must be absolute and without symlinks. No keelfs mount may cover it.
     ///
-    /// A user other than root cannot get a handle to a closed directory, because of its mode 0. So in that case the
-    /// owner gets the permissions back first.
+    /// A user other than root cannot get a handle to a closed directory, because of its mode 0. So in that case this
+    /// function first sets the mode to 0700. That mode stays until [`MountPoint::close`] or [`MountPoint::reopen`].
     pub fn at(path: &Path) -> ExitResult<MountPoint> {
         let opened = match open(path, DIRECTORY, Mode::empty()) {
             Err(Errno::ACCESS) if is_closed(path) => {
@@ -138,7 +138,8 @@ pub fn hidden_by_mount(path: &Path) -> Option<String> {
     Some(format!("{path} is not empty: the mount hides {names}{more}; these files are only on this machine"))
 }
 
-/// Whether this is a closed directory with nothing mounted on it.
+/// Whether this is a closed directory with nothing mounted on it. The mode 0 is taken as the sign of both: if a mount
+/// covered the directory, the path would show the mode of that mount's root.
 pub fn is_closed(path: &Path) -> bool {
     lstat(path).is_ok_and(|found| found.st_mode & 0o777 == 0)
 }

@@ -13,6 +13,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Where to serve the metrics of a mount with these options. `None`: nowhere.
 pub fn options(mount: &MountOptions) -> ExitResult<Option<Options>> {
     let Some(address) = mount.metrics else { return Ok(None) };
+    // `trusted: false`: if other machines can reach the address, `check` demands a password.
     let options = Options { address, password: mount.metrics_password.clone(), trusted: false };
     options.check().map_err(ExitError::usage)?;
     Ok(Some(options))
@@ -30,7 +31,8 @@ pub async fn serve(options: Options, activity: Arc<Activity>) {
         match Server::bind(&options).await {
             Ok(server) => {
                 let metrics = route(move || mount_metrics(activity.clone()));
-                return server.serve(metrics, CancellationToken::new()).await;
+                let never_cancelled = CancellationToken::new();
+                return server.serve(metrics, never_cancelled).await;
             }
             Err(why) if why != reported => {
                 tracing::warn!("{why}; trying again");

@@ -32,7 +32,8 @@ pub enum Health {
     Unreachable,
 }
 
-/// Whether the path is in a mount of keelfs, and can be used. The path must have no symbolic links.
+/// Whether the path is in a mount of keelfs, and can be used. The path must have no symbolic links, because its
+/// ancestors are compared with the mount points in the kernel's table.
 pub fn works(path: &Path) -> bool {
     let mount = path.ancestors().find_map(mounted_at).filter(MountEntry::is_ours);
     mount.is_some_and(|mount| health_on(path, mount.device_numbers()) == Health::Responds)
@@ -58,6 +59,7 @@ pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     });
     match links {
         Some(Ok(1..)) => Health::Responds,
+        // An inode without a name has no links. Once the cluster has deleted the inode too, the mount replies ESTALE.
         Some(Ok(0) | Err(Errno::STALE)) => Health::Deleted,
         Some(Err(Errno::NOTCONN)) => Health::Dead,
         Some(Err(Errno::IO)) => Health::Failed,

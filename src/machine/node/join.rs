@@ -24,8 +24,9 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// The advice if the members can reach the address only while the node runs, so that step 1 cannot succeed: reserve a
-/// node id with `keelfs member add`, and join with that id.
+/// An `advice` for [`check_address`], whose error ends with "use" and these words. If the members can reach the address
+/// only while the node runs, step 1 cannot succeed. The user must then reserve a node id with `keelfs member add`, and
+/// join with that id.
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.
@@ -47,7 +48,7 @@ pub async fn new_node(
     role: NewRole,
     what: &str,
 ) -> ExitResult<NodeId> {
-    // Check first: otherwise the new member might have to be removed again.
+    // Check the directory before the member is added. Otherwise the new member might have to be removed again.
     DataDirectory::check_unused(data)?;
     let node = add_member(remote, node_address, name.unwrap_or_default(), role, what).await?;
     init_new(remote, data, node).await.map_err(|error| {
@@ -118,7 +119,8 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
     }
 
     // Nothing may listen on the other machine yet, so failures are expected. A failure is *hopeless* if it would also
-    // occur once the node runs: the name does not resolve, or another program has the port.
+    // occur once the node runs: the name does not resolve, or another program has the port. Refuse the address only if
+    // at least half of the members have failed in that way, and otherwise warn.
     let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
     let hopeless = failed.iter().filter(|failure| is_hopeless(failure)).count();
     if hopeless * 2 >= asked {
@@ -208,7 +210,8 @@ async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> ExitResult {
     let with_address = |(id, entry): (&NodeId, &RosterEntry)| Some((*id, entry.member.address.parse().ok()?));
     let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(with_address).collect();
 
-    // Leave out a replaced node that has the same address as the new one.
+    // The node that the new one replaces may have the same address. Leave that node out, because `DataDirectory::init`
+    // refuses two members with one address.
     let own = members.get(&node).cloned();
     members.retain(|member, node_address| *member == node || Some(&*node_address) != own.as_ref());
     let options = InitOptions { data: data.into(), cluster, node, members, joins: true };

@@ -102,7 +102,7 @@ impl Daemon {
         true
     }
 
-    /// Wait until the process has ended.
+    /// Wait until the process has ended. If the runtime cannot watch the pidfd, log that and return at once.
     pub async fn ended(self) {
         let Some(handle) = self.handle else {
             while self.runs() {
@@ -112,6 +112,7 @@ impl Daemon {
         };
         // SAFETY: the handle is moved into the `AsyncFd`, so it stays open while it is registered.
         match unsafe { AsyncFd::register_with_interest(handle, Interest::READABLE) } {
+            // A pidfd becomes readable when its process has ended.
             Ok(handle) => drop(handle.readable().await),
             Err(why) => tracing::warn!("cannot watch process {}: {why}", self.pid),
         }
@@ -150,7 +151,8 @@ impl Daemon {
     }
 
     /// Whether the process has not ended yet. The pidfd becomes readable when the last thread has exited, and all files
-    /// are closed. The command line is no guide: it vanishes while the process still has its port and data directory.
+    /// are closed. Testing for the command line in `/proc` would report the end too early: the command line vanishes
+    /// while the process still has its port and its data directory.
     fn runs(&self) -> bool {
         let Some(handle) = &self.handle else {
             // Without a pidfd, read the status. A process is a zombie as soon as its main thread has exited.
@@ -175,7 +177,8 @@ fn serves(pid: u32, service: &Service) -> bool {
     let argv: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     match (service_of(&argv), service) {
         (Some(Service::Node(named)), Service::Node(data)) => is_same_directory(pid, &named, data),
-        // Compare only the paths: a dead mount cannot be accessed. `keelfs cluster` passes absolute paths.
+        // Unlike data directories, mount points are compared as paths and not by inode, because a dead mount cannot be
+        // accessed. `keelfs cluster` passes absolute paths.
         (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
             named == *wanted && sees_our_mounts(pid)
         }
@@ -214,9 +217,10 @@ fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
     fstat(openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
 }
 
-/// Whether the process is in our mount namespace. Only root may look up the namespace of another user's process.
-/// Without that right, the answer is yes. A mistake is harmless, because only root could send a signal to such a
-/// process.
+/// Whether the process is in our mount namespace.
+///
+/// Only root may look up the namespace of another user's process. If the lookup is denied, this function assumes the
+/// same namespace. A wrong assumption is harmless, because we may not send signals to such a process either.
 fn sees_our_mounts(pid: u32) -> bool {
     let theirs = match fs::read_link(format!("/proc/{pid}/ns/mnt")) {
         Err(why) if why.kind() == std::io::ErrorKind::PermissionDenied => return true,
@@ -259,7 +263,8 @@ fn service_of(argv: &[&[u8]]) -> Option<Service> {
         (b"mount", b"--own-session") => {
             let at = argv.iter().position(|arg| *arg == b"--cluster")?;
             let cluster = std::str::from_utf8(argv.get(at + 1)?).ok()?.parse().ok()?;
-            Some(Service::Mount { path: path(argv.get(4)?), cluster })
+            let mount_point = path(argv.get(4)?);
+            Some(Service::Mount { path: mount_point, cluster })
         }
         _ => None,
     }
@@ -325,22 +330,22 @@ pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
 }
 
 /// Ask these processes to end, wait, and kill those that do not end in time. Returns the pids of the killed ones.
-pub fn end(servers: &[Daemon], limit: Duration) -> ExitResult<Vec<u32>> {
-    for server in servers {
-        server.signal(Signal::TERM)?;
+pub fn end(processes: &[Daemon], limit: Duration) -> ExitResult<Vec<u32>> {
+    for process in processes {
+        process.signal(Signal::TERM)?;
         // A paused process handles SIGTERM only after it continues.
-        server.signal(Signal::CONT)?;
+        process.signal(Signal::CONT)?;
     }
     let deadline = Instant::now() + limit;
     let mut killed = Vec::new();
-    for server in servers {
-        if server.wait_ended(deadline) {
+    for process in processes {
+        if process.wait_ended(deadline) {
             continue;
         }
-        server.signal(Signal::KILL)?;
-        killed.push(server.pid);
-        if !server.wait_ended(Instant::now() + KILL_TIMEOUT) {
-            return Err(ExitError::failed(format!("process {} does not end, not even after SIGKILL", server.pid)));
+        process.signal(Signal::KILL)?;
+        killed.push(process.pid);
+        if !process.wait_ended(Instant::now() + KILL_TIMEOUT) {
+            return Err(ExitError::failed(format!("process {} does not end, not even after SIGKILL", process.pid)));
         }
     }
     Ok(killed)

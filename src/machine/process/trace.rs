@@ -53,6 +53,7 @@ pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     if must_not_wait {
         write_in_background(writer);
     }
+    // `Lines` passes each line to the background thread if that has been started, and otherwise to standard error.
     let layer = fmt::layer().with_writer(|| Lines).with_ansi(false);
     let layer = if needs_priorities {
         layer.event_format(ByPart(Journal::default())).boxed()
@@ -111,6 +112,7 @@ where
         };
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
+        // The target precedes the message. Replace only the first match, because the message may contain the same text.
         to.write_str(&line.replacen(target, part, 1))
     }
 }
@@ -130,6 +132,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
+        // The numbers are those of syslog(3): `LOG_ERR`, `LOG_WARNING`, `LOG_INFO` and `LOG_DEBUG`.
         let priority = match *event.metadata().level() {
             Level::ERROR => 3,
             Level::WARN => 4,

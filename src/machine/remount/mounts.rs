@@ -42,7 +42,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a mount or a restart of the node may take. A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long a running node may take to mount. It is usually much faster. But the node waits for the end of the old
-/// mount's process, and a user that this command has not found may keep that process alive.
+/// mount's process, and a program that uses the old mount may keep that process alive, if this command has missed it.
 const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The mounts that the node's settings and fstab ask for, whether they are mounted now or not.
@@ -128,8 +128,8 @@ impl Mounts {
     fn check_nothing_is_on_top(&self) -> ExitResult {
         let table = MountTable::own();
         let entries = self.entries();
-        let is_ours = |entry: &MountInfo| entries.iter().any(|own| own.device == entry.device);
-        let is_on_top = |entry: &&MountInfo| !is_ours(entry) && table.parent_of(entry).is_some_and(is_ours);
+        let is_replaced = |entry: &MountInfo| entries.iter().any(|replaced| replaced.device == entry.device);
+        let is_on_top = |entry: &&MountInfo| !is_replaced(entry) && table.parent_of(entry).is_some_and(is_replaced);
         let Some(other) = table.0.iter().find(is_on_top) else { return Ok(()) };
         Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
     }
@@ -140,6 +140,7 @@ impl Mounts {
             let shown = point.display();
             match points::sync(point) {
                 Ok(()) => {}
+                // EIO means that the changes are lost already. Keeping the old mount would not save them, so go on.
                 Err(why) if why.raw_os_error() == Some(libc::EIO) => {
                     warn(&format!("the mount at {shown} has lost changes; its log says why"));
                 }
@@ -152,17 +153,20 @@ impl Mounts {
         Ok(())
     }
 
-    /// Whether the node can restart while its mount and the mount's users keep running. The mount must work now,
-    /// because the restart ends only when the node finds its mount usable. And no running unit may require the node,
-    /// because systemd would stop that unit.
+    /// Whether the node can restart while its mount, and the programs that use the mount, keep running. The mount must
+    /// work now, because the restart ends only when the node finds its mount usable. And no running unit may require
+    /// the node, because systemd would stop that unit.
     pub fn can_outlast_node(&self) -> ExitResult<bool> {
         let affected = units::running_with_dependents(vec![NODE_UNIT.into()])?;
         let affects_only_node = affected.iter().all(|unit| unit.name == NODE_UNIT);
         Ok(affects_only_node && self.of_node.as_deref().is_some_and(points::is_usable))
     }
 
-    /// Unmounts everything, mounts again, and returns the failures. After a failed unmount, what is unmounted already
-    /// is mounted again. `has_node_restarted`: the node has the new options already, and needs no further restart.
+    /// Unmounts everything, mounts again, and returns the failures. If an unmount fails, the remaining mounts stay, and
+    /// those that are unmounted already are mounted again.
+    ///
+    /// A node reads the options of its mount only at its start, so it must restart. `has_node_restarted`: the caller
+    /// has restarted the node already, so that the node only has to be asked to mount.
     pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
@@ -202,7 +206,7 @@ impl Mounts {
     }
 
     /// Unmounts the bind mounts, and then the originals, each from the latest to the earliest. This does not go through
-    /// systemd, which would also stop each engine that requires a mount.
+    /// systemd, which would also stop Docker, or any other container engine whose unit requires a mount.
     fn unmount(&self, entries: &[MountInfo]) -> ExitResult {
         let (originals, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(|entry| self.is_original(entry));
         for MountInfo { path, .. } in binds.into_iter().chain(originals) {
@@ -303,6 +307,7 @@ fn unmount(point: &Path) -> ExitResult {
 /// because it may have changes to send.
 fn wait_for_ends(servers: &[Daemon]) {
     let deadline = Instant::now() + MOUNT_END_TIMEOUT;
+    // If an unmount has failed, the mount is still there and its process will not end. Do not wait for that process.
     for server in servers.iter().filter(|server| server.mount_point().is_some_and(|point| is_missing(&point))) {
         let has_ended = server.wait_ended(deadline);
         if !has_ended {

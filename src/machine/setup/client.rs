@@ -40,11 +40,12 @@ pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     remember_nodes(&NodeList(nodes))
 }
 
-/// Write the list of nodes. The lines of fstab that name a former or a present node get the new list too.
+/// Write the list of nodes. If the machine is a client already, its lines of fstab get the new list too. These are the
+/// lines that name a node of the former list or of the new one.
 pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
     if let Some(former) = fstab::nodes_of_client() {
-        let known = NodeList([&former.0[..], &nodes.0[..]].concat());
-        edit_fstab(&known, |text| with_nodes(text, nodes))?;
+        let former_and_new = NodeList([&former.0[..], &nodes.0[..]].concat());
+        edit_fstab(&former_and_new, |text| with_nodes(text, nodes))?;
     }
     durable::replace(Path::new(NODES), format!("{nodes}\n").as_bytes(), 0o644)
         .context(|| format!("cannot write {NODES}"))
@@ -138,6 +139,7 @@ pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
 
     let mut options = vec![format!("_netdev,nofail,{TLS_OPTION}{}", machine.keys.display())];
     options.extend_from_slice(&machine.options);
+    // The text begins with a newline, in case the last line of the file lacks one.
     let line =
         format!("\n{nodes}:/ {} fuse.keelfs {} 0 0\n", escaped(&mount.to_string_lossy()), escaped(&options.join(",")));
     fstab.write_all(line.as_bytes()).context(what)?;

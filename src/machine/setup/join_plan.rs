@@ -50,6 +50,8 @@ impl JoinPlan {
             if has_never_started && is_of_wanted_kind {
                 return Ok(JoinPlan::Reserved(node));
             }
+            // The new node cannot take this member's id, so the member must go. A voter is replaced, unless the user
+            // has named another node for replacement. A member without a vote is removed.
             if entry.voter {
                 replaces = replaces.or(Some(node));
             } else {
@@ -58,7 +60,8 @@ impl JoinPlan {
         }
 
         // This process listens at the address, and the members try to connect. If they reach this process, any former
-        // node at that address is gone. If another machine has the same host name, they reach that one, and this fails.
+        // node at that address is gone. If another machine has the same host name, the members reach that machine
+        // instead, and the check fails. `RESERVE_FIRST` is only a piece of advice for the error message.
         check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
             let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
             ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))

@@ -30,13 +30,15 @@ pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
     let mount = points::absolute(mount)?;
     add_to_fstab(machine, &mount)?;
     if manager::has_systemd() {
+        // A reload makes systemd read fstab again, and generate a mount unit for the new line.
         manager::reload()?;
     }
     if points::found(&mount) == Found::Ours {
         return Ok(());
     }
     if manager::has_systemd() {
-        // Mount through systemd, so that the mount's process does not end with the administrator's login.
+        // Mount through systemd, so that the mount's process does not end with the administrator's login. systemctl
+        // takes the path for the name of its mount unit.
         run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await
     } else {
         run(&["mount", &mount.to_string_lossy()], deadline).await

@@ -16,11 +16,11 @@ pub fn services_using(points: &[PathBuf]) -> Vec<String> {
     let files = DIRECTORIES.iter().flat_map(|directory| files_below(Path::new(directory)));
     let mut unmatched: Vec<Quadlet> = files.filter_map(|file| Quadlet::read(&file)).collect();
 
-    // First look for the mount points, and then for the name of each quadlet that was found.
+    // First look for the mount points. Then look for the file name of each quadlet that was found, to find its users.
     let mut sought: Vec<String> = points.iter().map(|point| point.to_string_lossy().into()).collect();
     let mut services = Vec::new();
-    while let Some(word) = sought.pop() {
-        for quadlet in unmatched.extract_if(.., |quadlet| quadlet.mentions(&word)) {
+    while let Some(name) = sought.pop() {
+        for quadlet in unmatched.extract_if(.., |quadlet| quadlet.mentions(&name)) {
             services.extend(quadlet.service());
             sought.push(quadlet.file_name);
         }
@@ -38,9 +38,9 @@ impl Quadlet {
         Some(Quadlet { file_name: file.file_name()?.to_str()?.to_owned(), text: fs::read_to_string(file).ok()? })
     }
 
-    /// Whether a line that is not a comment contains the word.
-    fn mentions(&self, word: &str) -> bool {
-        self.text.lines().any(|line| !line.trim_start().starts_with(['#', ';']) && line.contains(word))
+    /// Whether a line that is not a comment contains this path or file name, even as part of a longer one.
+    fn mentions(&self, name: &str) -> bool {
+        self.text.lines().any(|line| !line.trim_start().starts_with(['#', ';']) && line.contains(name))
     }
 
     /// The name of the generated service. `None`: the quadlet runs no container; it may describe a volume, for example.

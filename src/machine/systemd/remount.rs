@@ -45,21 +45,25 @@ pub fn watch() -> ExitResult {
 /// Only these are mounted again, so that a mount that a user has unmounted stays unmounted.
 fn repair(line: &FstabLine, awaiting_mount: &mut BTreeSet<PathBuf>) -> ExitResult {
     let target = &line.target;
+    // A dead bind mount stays in place until its source works again.
     if is_dead(target) && has_source(line) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
         close_directory(target);
         points::detach(target, Unmount::Lazy)?;
         awaiting_mount.insert(target.clone());
     }
+    // As soon as anything is mounted at the mount point again, the repair is complete.
     if points::found(target) != Found::Nothing {
         awaiting_mount.remove(target);
     }
+    // The unmount may date from an earlier call, and the source may have failed since. So check the source again.
     if awaiting_mount.contains(target) && has_source(line) {
         manager::begin_mount(target)?;
     }
     Ok(())
 }
 
+/// Makes the local directory under this mount point inaccessible. A directory that is closed already stays so.
 fn close_directory(target: &Path) {
     match points::underneath(target) {
         Ok(point) => point.close(),

@@ -66,6 +66,9 @@ const SETTLING_TIME: Duration = Duration::from_secs(15);
 ///
 /// Without the option `restart`, the loop stops and kills nothing. It then runs only on a machine that was set up for
 /// containers, and only for a mount that is made at each boot.
+///
+/// `is_in_our_namespace` is false if the mount was made in another mount namespace, as by `mount -N`. `path` then means
+/// another place for this process, and the loop does not run.
 pub fn spawn(
     path: &Path,
     proxy: &Proxy,
@@ -85,6 +88,7 @@ pub fn spawn(
         tracing::warn!("the option restart has no effect at {}: {why}", path.display());
     }
 
+    // Without cgroup v2, the loop still runs, but finds no workloads.
     if is_root && let Some(device) = device {
         let runtime = Handle::current();
         let findings = Arc::downgrade(&findings);
@@ -184,8 +188,9 @@ impl Restarts<'_> {
 
     fn check(&mut self) {
         if mounts::is_remounting() {
-            // `keelfs remount` stops and starts the subjects itself. It has also made sure that no container runs that
-            // is known only by its volumes, such as one of Kubernetes. So forget these containers.
+            // `keelfs remount` stops and starts the subjects itself, so skip the check. Some containers, such as those
+            // of Kubernetes, are known only by their volumes. The command has made sure that none of those runs, so
+            // forget their histories.
             self.histories.retain(|key, _| !matches!(key, SubjectKey::Volumes(_)));
             return;
         }
@@ -237,8 +242,11 @@ impl Restarts<'_> {
     /// Adopts the new histories, and forgets the counts and pending starts that they make obsolete.
     fn remember(&mut self, plan: &[(Subject, Action)], histories: Histories) {
         self.histories = histories;
+        // An exempt container has a restart policy too, although keelfs does not act on it.
         let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
         self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
+        // The count of starts ends when a subject works again or is forgotten. A start is pending only as long as the
+        // history says that the loop has ended the subject and must start it.
         self.starts.retain(|key, _| self.histories.get(key).is_some_and(|history| *history != History::Runs));
         self.pending_starts.retain(|key, _| self.histories.get(key) == Some(&History::Ended));
     }
@@ -305,7 +313,8 @@ impl Restarts<'_> {
             return true;
         }
 
-        // An outage has begun. The units and containers that ran until now are expected to run after it.
+        // An outage has begun. The units and containers that ran until now are expected to run after it. That does not
+        // hold for the other kinds of key, whose containers another supervisor may replace on another machine.
         self.settling_began = None;
         self.starts.clear();
         for (key, history) in &mut self.histories {
@@ -356,7 +365,8 @@ impl Restarts<'_> {
         };
         let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_new(subject)).collect();
 
-        // Save first that these containers need a start, because this process may be killed while it ends them.
+        // Save first that these containers need a start, because this process may be killed while it ends them. The
+        // other subjects need no such note: systemd restarts a unit, and another supervisor replaces its containers.
         for (subject, _) in &due {
             if matches!(subject.key, SubjectKey::Container(..)) {
                 self.histories.insert(subject.key.clone(), History::Ended);
@@ -399,6 +409,8 @@ impl Restarts<'_> {
                 self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
             EndOutcome::Ended | EndOutcome::ByOwner => {
+                // Only a container with a restart policy is due for a start. If that container is deleted before the
+                // start, `discovery` needs its name and the time of its end, to wait for a successor.
                 if let Some(container) = &subject.container
                     && container.has_restart_policy
                 {
@@ -415,6 +427,7 @@ impl Restarts<'_> {
         let is_bind = |subject: &Subject| matches!(&subject.key, SubjectKey::Unit(name) if name.ends_with(".mount"));
         let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
         let mut due: Vec<_> = planned.filter(|subject| self.binds_back_at.is_some() || is_bind(subject)).collect();
+        // A container may need another one, so the order matters. Subjects without a container sort first.
         due.sort_by_key(|subject| subject.container.as_ref().map(engines::Container::start_order));
 
         for subject in due {

@@ -36,8 +36,9 @@ pub struct Subject {
     pub state: SubjectState,
     /// Who starts the subject again after it has ended.
     pub policy: Policy,
-    /// Whether keelfs may stop or kill the subject. The subject must run, and not be paused. And it must be certain
-    /// that the owner has not made it *exempt*, with the label `keelfs.restart=false`.
+    /// Whether keelfs may stop or kill the subject. The subject must run, and not be paused. And the owner must not
+    /// have made it *exempt*, with the label `keelfs.restart=false`. If the labels of a container are unknown because
+    /// its engine has not answered, `discovery` clears this flag.
     pub may_end: bool,
     /// The processes of the subject. `None`: it has none.
     pub workload: Option<Workload>,
@@ -73,6 +74,7 @@ impl Subject {
             (SubjectKey::Volumes(volumes), ..) => format!("the container that used {volumes}"),
         };
         let policy = match (&key, &container) {
+            // If the unit turns out to be a job that has begun, `discovery` changes this to `Policy::Never`.
             (SubjectKey::Unit(_), _) => Policy::Restart,
             (_, Some(container)) => policy_of(container),
             _ => Policy::Supervised,
@@ -101,8 +103,9 @@ impl Subject {
 
     /// Has systemd restart a unit, together with the units that depend on it.
     fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<EndOutcome> {
-        // When the unit is killed, systemd stops the units that are bound to it. So list the dependents before the
-        // kill. The kill must happen even if that fails, so the error is returned only afterwards.
+        // When the unit is killed, systemd stops the units that are bound to it. So find the running dependents, and
+        // abort the jobs among them, before the kill. The kill must happen even if this step fails, so its error is
+        // returned only afterwards.
         let dependents = abort_dependent_jobs(unit);
         // `try-restart` restarts only units that run. After the kill the unit may be down, so it needs `restart`.
         let verb = if action == Action::Stop {
@@ -132,11 +135,13 @@ impl Subject {
             return Ok(EndOutcome::ByOwner);
         }
 
-        // A named volume stays on the dead mount until the last container that uses it has ended. So a container that
-        // shares a volume or a namespace with others is not started here, but by the next check.
+        // A named volume stays on the dead mount until the last container that uses it has ended, and other containers
+        // may be ending right now. A container that has such a volume, or a namespace of another container, is
+        // therefore not started here, but by the next check. A container that keelfs may not start stays down.
         if container.needs_others || self.policy != Policy::Restart {
             return Ok(EndOutcome::Ended);
         }
+        // If the start fails, the container counts as only ended, and so the next check tries again.
         Ok(container.start().map_or(EndOutcome::Ended, |()| EndOutcome::Restarted))
     }
 
@@ -205,7 +210,8 @@ struct Dependents {
 }
 
 /// Aborts the running jobs that depend on this unit, because systemd would pass a restart on to them, and so repeat
-/// their work. A job that a daemon requires is not aborted, but restarted like the other dependents.
+/// their work. A *job* is a unit that is meant to run only once, and a *daemon* is meant to keep running.
+/// A job that a daemon requires is not aborted, but restarted like the other dependents.
 fn abort_dependent_jobs(name: &str) -> ExitResult<Dependents> {
     let mut aborted_jobs = Vec::new();
     let mut to_restart = Vec::new();

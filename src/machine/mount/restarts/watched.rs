@@ -74,8 +74,9 @@ impl WatchedMount {
             other => matches!(other, Err(Failure::Refused(Refusal::NoSuchInode))),
         };
         let query = Query::Attributes { ino };
-        // Ask cheaply first: a peek reads the nearest node, and neither recalls a delegation nor keeps a lease alive.
-        // But a peek may miss a new directory, so a linearizable query must confirm a deletion.
+        // Ask cheaply first: a peek reads the nearest node, and recalls no delegation. It goes through a sibling, a
+        // proxy without the mount's cache, so that it does not keep the lease of that cache alive. But the nearest node
+        // may not know a new directory yet, which then looks deleted. So a linearizable query must confirm a deletion.
         let answer = async move {
             is_gone(proxy.sibling().peek(query.clone(), deadline).await) && is_gone(proxy.query(query, deadline).await)
         };
@@ -99,6 +100,7 @@ impl WatchedMount {
         let harm = match subject.state {
             SubjectState::Faulty(Fault::Loss(harm)) => harm,
             SubjectState::Faulty(Fault::Volume) => Harm::DeadMount,
+            // The loop ends subjects for only one other fault, a lost namespace, for which there is no `Harm`.
             _ => return,
         };
         self.update_findings(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
