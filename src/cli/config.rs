@@ -25,7 +25,8 @@ const SERVE: &str = "serve";
 const CONFIG: &str = "config";
 /// The width of the comments in the [`template`].
 const COMMENT_WIDTH: usize = 100;
-/// The keys and values that the [`template`] sets, because the package needs other values than the defaults of `serve`.
+/// The keys and values that the [`template`] sets, because a node that is installed from the keelfs package needs other
+/// values than the defaults of `serve`.
 const PACKAGE_SETTINGS: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
 
 /// A key of the file with its value, as flags of `serve`.
@@ -70,6 +71,7 @@ fn reworded_for_file(error: &clap::Error) -> String {
     let text = error.to_string();
     let first_paragraph: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
     let line = first_paragraph.join(" ");
+    // clap speaks of "required arguments" such as `--metrics`, but the file has settings, with keys without dashes.
     line.trim_start_matches("error: ").replace("required arguments", "settings").replace("--", "")
 }
 
@@ -136,7 +138,8 @@ fn flags_with_key(serve: &Command) -> impl Iterator<Item = &Arg> {
     serve.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
 }
 
-/// The key of a flag in the file, which is its long name. `-o` has only a letter, and its key is `options`.
+/// The key of a flag in the file, which is its long name. `-o` has no long name, so its key is clap's id of the flag:
+/// the name of the field in [`ServeArgs`], `options`.
 fn key(arg: &Arg) -> &str {
     arg.get_long().unwrap_or(arg.get_id().as_str())
 }
@@ -225,7 +228,8 @@ pub fn template() -> String {
     text
 }
 
-/// The value that the template shows for a flag: its default, or else the form of its value, such as `"DIR"`.
+/// The value that the template shows for a flag: its default, or else the form of its value, such as `"DIR"`. A switch
+/// is shown as `true`, so that uncommenting its line turns it on. A list is always shown by its form.
 fn example(arg: &Arg) -> String {
     let default = arg.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
     let form = || arg.get_value_names().and_then(|names| Some(names.first()?.to_string())).unwrap_or_default();

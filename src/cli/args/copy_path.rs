@@ -60,7 +60,7 @@ impl CopyPath {
             Some(path) => Endpoint::Tree(TreePath::new(path).map_err(|_| {
                 format!(
                     "a path in the tree begins with ':/' and contains no '..', as in :/dir/name; a local file is ./{}",
-                    shown(bytes)
+                    printable(bytes)
                 )
             })?),
             None => Endpoint::Local(parse_local(bytes)?),
@@ -69,6 +69,8 @@ impl CopyPath {
         // The parsed paths ignore a final `/` or `/.`, so look at the end of the argument itself.
         let last_part = bytes.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_directory = matches!(last_part, b"" | b"." | b"..");
+        // `file_name` and `split` would take `DIR` as the name of `DIR/.`, so that case needs its own arm. `file_name`
+        // gives `None` for `DIR/..` by itself, and a path in the tree contains no `..`.
         let name = match &endpoint {
             _ if last_part == b"." => None,
             Endpoint::Local(path) => path.file_name().map(|name| name.as_bytes().to_vec()),
@@ -87,15 +89,15 @@ fn parse_local(bytes: &[u8]) -> Result<PathBuf, String> {
     match before_slash.iter().position(|byte| *byte == b':') {
         Some(colon) => Err(format!(
             "for the cluster, use --node {} and the path :{}; for a local file, use ./{}",
-            shown(&bytes[..colon]),
-            shown(&bytes[colon + 1..]),
-            shown(bytes)
+            printable(&bytes[..colon]),
+            printable(&bytes[colon + 1..]),
+            printable(bytes)
         )),
         None => Ok(OsString::from_vec(bytes.to_vec()).into()),
     }
 }
 
-fn shown(bytes: &[u8]) -> String {
+fn printable(bytes: &[u8]) -> String {
     console::for_stderr(bytes)
 }
 

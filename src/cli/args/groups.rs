@@ -18,7 +18,8 @@ const GROUPS: [(&str, &str); 8] = [
 
 /// Gives the top command a help that lists the groups.
 pub fn with_groups(command: Command) -> Command {
-    // In a format string, `{style}` turns a style on, and `{style:#}` turns it off.
+    // These are clap's styles for headings, and for text that the user types literally. In a format string, `{heading}`
+    // turns that style on, and `{heading:#}` turns it off.
     let heading = *command.get_styles().get_header();
     let literal = *command.get_styles().get_literal();
 
@@ -31,6 +32,7 @@ pub fn with_groups(command: Command) -> Command {
             let _ = writeln!(text, "  {literal}{name:<10}{literal:#}{about}");
         }
     }
+    // `format!` turns the double braces into single ones, which leaves these two placeholders for clap.
     command.help_template(format!("{text}\n{heading}Options:{heading:#}\n{{options}}{{after-help}}"))
 }
 

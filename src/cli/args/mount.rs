@@ -81,7 +81,8 @@ pub struct MountArgs {
     /// Log file of that process [default: the journal, else syslog, else one file per mount point]
     #[arg(long, value_name = "FILE", requires = "background")]
     pub log: Option<PathBuf>,
-    // Start a new session, detached from the terminal. `--background` starts the serving process this way.
+    // Start a new process session (setsid(2)), detached from the terminal. `--background` starts the serving process
+    // this way.
     #[arg(long, hide = true)]
     pub own_session: bool,
     /// Mount only this cluster, even if another one answers at the addresses. `keelfs cluster` recognises its mounts by
@@ -109,7 +110,8 @@ pub struct MountArgs {
 }
 
 impl MountArgs {
-    /// The device name of the mount. It is the same as in fstab, so that mount(8) and umount(8) find the mount.
+    /// The device name of the mount. If mount(8) has called this program, `source` has the exact text from fstab, so
+    /// that mount(8) and umount(8) find the mount. Without `source`, the name is made of the nodes and the directory.
     pub fn mount_source(&self) -> String {
         self.source.clone().unwrap_or_else(|| self.export.to_string())
     }

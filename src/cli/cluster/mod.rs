@@ -49,13 +49,15 @@ fn kill(args: KillArgs, output: Output) -> ExitResult {
     let SignalName(signal) = args.signal;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
+        // `server` finds the node's process, `keelfs serve`.
         let Some(process) = server(&cluster, node) else {
             output.print_text(&format!("node {} is not running", node.id))?;
             continue;
         };
         process.signal(signal)?;
         if signal == Signal::KILL {
-            // Until the process has ended, its port and its data directory are in use.
+            // Until the process has ended, its port and its data directory are in use, so a restart would fail. A
+            // timeout is no error: the output says only that the signal was sent.
             process.wait_ended(Instant::now() + KILL_TIME);
         }
         output.print_text(&kill_line(node, leader, process.pid, args.signal))?;

@@ -1,7 +1,8 @@
 //! `keelfs txn`: checks and changes several files in one step, or reads several files as of one moment.
 //!
 //! For example, `--if /a=41 --write /a=new --rm /b` becomes one [`Transaction`], which makes both changes if `/a` has
-//! version 41, and none otherwise. `--read` cannot be combined with the other options.
+//! version 41, and none otherwise. The parser of the command line refuses `--read` together with the options that check
+//! or change files, so one call either reads or commits.
 
 use super::watch::escaped;
 use crate::cli::access::{self, Change};
@@ -129,7 +130,10 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
         TxnItem::Rename((given_from, from), (given_to, to)) => {
-            resolve::check_target(remote, given_from, from, given_to, "use mv(1)").await?;
+            // `keelfs txn` cannot move a file out of the cluster. Refuse a target that seems to mean a local directory.
+            let advice = "use mv(1)";
+            resolve::check_target(remote, given_from, from, given_to, advice).await?;
+            // The user must be allowed to take the source from its directory, and to replace a file at the target.
             access::check_moved(remote, given_from, from, to).await?;
             access::check(remote, given_to, to, Change::Unlink).await
         }
@@ -139,7 +143,8 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     }
 }
 
-/// The checks of slashes, dots and links in the paths.
+/// Fails if the spelling of a path does not fit its file or its use, such as `file/`, or `dir/.` in a removal. Also
+/// fails if a rename would put a symbolic link in place of the file to which that link leads.
 async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     for item in items {
         match item {

@@ -11,9 +11,9 @@ use crate::text::size;
 use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
-    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
-    // If the path is a symbolic link, list the quotas of its target.
-    let path = &resolve::examined(remote, &args.path, path).await?;
+    let (remote, named_path) = &resolve::path(&args.remote, &args.path).await?;
+    // If the user has named a symbolic link, `path` is the link's target, whose quotas are listed.
+    let path = &resolve::examined(remote, &args.path, named_path).await?;
     let found = fetch_quotas(&remote.tree().await?, path).await;
     let mut quotas = found.map_err(|failure| failed(path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
@@ -29,12 +29,14 @@ pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
 /// The quotas at or below `path`. A node answers with one page at a time, in the order of the inode numbers. Each query
 /// continues after the last inode of the page before, and an empty page is the end.
 async fn fetch_quotas(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, Failure> {
-    let below = tree.resolve(path).await?.ino;
+    let top_ino = tree.resolve(path).await?.ino;
     let mut all = Vec::new();
     // No inode has the number 0, so the first page begins with the first quota.
     let mut after = Ino(0);
+    // The node limits the size of a page anyway.
+    let no_page_limit = u32::MAX;
     loop {
-        let quotas = tree.ask(ask::quotas(below, after, u32::MAX)).await?;
+        let quotas = tree.ask(ask::quotas(top_ino, after, no_page_limit)).await?;
         let Some(last) = quotas.last() else { return Ok(all) };
         after = last.ino;
         all.extend(quotas);
@@ -58,6 +60,7 @@ fn to_json(quota: &QuotaUse) -> Value {
     });
     match TreePath::new(&quota.path) {
         Ok(path) => output::with_path(&path, object),
+        // For a path that is too long, the node sends `<inode N>`. Then only `ino` identifies the directory.
         Err(_) => object,
     }
 }

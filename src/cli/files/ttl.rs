@@ -26,6 +26,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
             access::check(remote, &args.at.path, path, Change::Write).await?;
+            // `set_ttl` removes the expiry if the duration is 0.
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
         let seconds = client.ttl(path).await?.map(|left| left.as_secs());
@@ -43,11 +44,13 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
 /// The files that will expire at or below `real`, to which `path` leads. If `path` is a symbolic link, the link's own
 /// expiry is included.
 async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResult<Vec<Expiring>> {
-    // This follows the links in the directories of `path`, but not a link at its end.
+    // This follows the links in the directories of `path`, but not a link at its end. If `path` does not end in a link,
+    // the result equals `real`.
     let link_itself = &client.real_directory(path).await?;
     let mut all = client.expiring_below(real).await?;
-    let is_listed = link_itself.as_ref().starts_with(real);
-    if !is_listed {
+    // The list of `real` already covers `real` itself, and a link that leads to a directory above that link.
+    let is_covered = link_itself.as_ref().starts_with(real);
+    if !is_covered {
         all.extend(client.expiring_below(link_itself).await?);
     }
     Ok(all)

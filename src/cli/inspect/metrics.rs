@@ -11,6 +11,7 @@ use crate::proxy::Failure;
 /// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
+    // The outer error comes from the check of access to the cluster. `response` is the result of the request itself.
     let response = remote.metrics().await?;
     let metrics = response.map_err(|failure| match failure {
         Failure::Refused(Refusal::Unsupported) => {

@@ -72,6 +72,7 @@ fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     Ok(argv)
 }
 
+/// Prints the result. The JSON has the mount point as the user gave it, and the text has `dir`, its absolute path.
 fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) -> ExitResult {
     if args.quiet {
         return Ok(());
@@ -87,14 +88,17 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
 fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     let message =
         format!("{} is not mounted yet: {why}. Mounting continues in the background; see {log}", dir.display());
-    if retry.background == Some(true) || retry.may_be_missing {
+    let has_bg = retry.background == Some(true);
+    let has_nofail = retry.may_be_missing;
+    if has_bg || has_nofail {
         warn(&message);
         return Ok(());
     }
     Err(ExitError::new(Exit::Unavailable, message))
 }
 
-/// Waits for a child that has reported a failure, and returns the exit code that this process passes on.
+/// Waits for a child that has reported a failure, and returns the exit code for this process. The three codes listed
+/// here are passed on. Any other end of the child, as by a signal, becomes the general [`Exit::Failed`].
 fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
     let known =

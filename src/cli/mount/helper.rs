@@ -18,8 +18,9 @@ use std::process::ExitCode;
 const NAMES: [&str; 2] = ["mount.keelfs", "mount.fuse.keelfs"];
 const USAGE: &str = "usage: mount.keelfs HOST[:PORT][,…]:/[DIR] DIRECTORY [-sfnv] [-N NAMESPACE] [-o OPTIONS]";
 
-/// Exit codes of mount(8).
-const WRONG_CALL: u8 = 1;
+/// The exit code of mount(8) for an invalid command line.
+const WRONG_USAGE: u8 = 1;
+/// The exit code of mount(8) for a mount that has failed.
 const FAILED: u8 = 32;
 
 /// Parse a command line of mount(8) or mount.fuse. `None`: it is an ordinary `keelfs` command line.
@@ -42,7 +43,7 @@ pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     }
     match mounted {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.exit == Exit::Usage => ExitCode::from(WRONG_CALL),
+        Err(error) if error.exit == Exit::Usage => ExitCode::from(WRONG_USAGE),
         Err(_) => ExitCode::from(FAILED),
     }
 }
@@ -69,8 +70,8 @@ fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
             line.operands.push(arg);
             continue;
         };
-        // One argument may combine several letters. The first letter that takes a value ends them, and the value is the
-        // rest of this argument or else the next argument: `-oro`, `-no ro`.
+        // One argument may combine several flags. The first letter that takes a value is the last flag. Its value is
+        // the rest of this argument, as in `-oro`, or else the next argument, as in `-no ro`.
         let flags_end = letters.find(['o', 'N', 't', 'O']).unwrap_or(letters.len());
         let (flags, with_value) = letters.split_at(flags_end);
         line.flags.push_str(flags);

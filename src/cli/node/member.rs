@@ -60,9 +60,10 @@ struct MemberRow {
     witness: bool,
     /// What a learner becomes once it has caught up.
     becomes: Option<String>,
-    /// The number of log entries that the node is not known to have. `None`: that is unknown, or the node has all.
+    /// How many entries of the leader's log the node may still lack. `None`: the roster is not the leader's, or the
+    /// leader does not know that the node has any entry.
     lag: Option<u64>,
-    /// The cluster has recorded that the node's log reaches durably up to this index.
+    /// The cluster knows that the node has the log on its disk up to this index.
     holds: u64,
     /// How often the node has started. `None`: never.
     incarnation: Option<u64>,
@@ -176,6 +177,7 @@ async fn readiness_after_removal(remote: &Remote) -> Option<Readiness> {
     let deadline = Instant::now() + ROSTER_TIMEOUT;
     loop {
         let roster = remote.roster().await.ok()?;
+        // Only the leader's roster has a failure tolerance, which lists the members that do not respond.
         let tolerance = roster.failure_tolerance();
         let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
         if all_respond || Instant::now() >= deadline {
@@ -217,7 +219,8 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     let Err(error) = change_members(remote, change, &what).await else { return Ok(()) };
 
     // A response may be lost, for example when the leader fails. The retry is then refused, because the node is no
-    // longer a member. So an error counts as success if the node was a member before and is not one now.
+    // longer a member. So an error counts as success if the node was a member before and is not one now. `others` need
+    // no check, because they leave in the same step as `node`.
     let is_removed = was_member && remote.roster().await.is_ok_and(|roster| !roster.nodes.contains_key(&node));
     if is_removed { Ok(()) } else { Err(error) }
 }
@@ -228,9 +231,10 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
 async fn check_storage(remote: &Remote, roster: &Roster) -> Result<(), String> {
     let reports = remote.reports(roster).await;
     let readiness = Readiness::of(&reports, roster);
-    let has_fault =
+    // `unready` contains only voters, so the storage fault of a learner does not count.
+    let has_faulty_voter =
         reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
-    if has_fault && !readiness.has_majority() {
+    if has_faulty_voter && !readiness.has_majority() {
         return Err(format!("no majority of the remaining nodes is ready{}", readiness.faults()));
     }
     Ok(())
@@ -348,7 +352,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let remote = Remote::to(addresses, directory.cluster, keys, args.timeout)?;
     remove_member(&remote, node, BTreeSet::new()).await?;
     let remaining = readiness_after_removal(&remote).await;
-    if let Some(address) = directory.address().and_then(|own| own.resolve_blocking().ok()) {
+    if let Some(address) = directory.address().and_then(|own_address| own_address.resolve_blocking().ok()) {
         wait_until_ended(&remote, address, node).await;
     }
     disable_service()?;

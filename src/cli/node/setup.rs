@@ -22,7 +22,8 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
     let SetupArgs { mount, options, containers, data, replace, rejoin, new_keys, address, timeout, invitation: _ } =
         args;
     let choices = Choices { mount, options, containers, data, replace, rejoin, new_keys, address, timeout };
-    // The lock keeps a second `keelfs setup` out. Taking it also creates missing settings from the template.
+    // The lock keeps a second `keelfs setup` out. If the file of settings is missing, taking the lock also creates that
+    // file from the template.
     let _lock = lock_settings(&config::template())?;
     let machine = Machine::new(config::load(Path::new(SETTINGS))?, &choices, invitation.as_ref())?;
     let outcome = setup::run(&machine, invitation.as_ref(), &choices).await?;
@@ -33,8 +34,8 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     let SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule } = outcome;
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
-    // `tolerance` says how many nodes may fail. It is missing if the node does not run, because this machine has no
-    // service to start it. The user must then start the node with this command.
+    // `tolerance` says how many nodes may fail, and a client has it too. It is missing only if this machine's node does
+    // not run, because the machine has no service to start it. The user must then start the node with this command.
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
 
     let role = match node {
@@ -53,8 +54,8 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
             lines.extend(containers::hint());
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
-        // Advise another machine until there are three voters, the fewest that survive a failure. Advise one for an
-        // even number too, which survives no more failures than the odd number below it.
+        // Advise another machine until there are three voters, the fewest that survive a failure. Advise one for four
+        // or six voters too: an even number survives no more failures than the odd number below it.
         let next = match voters {
             1 | 2 | 4 | 6 => {
                 "add a machine. On the one with the CA: keelfs invite | ssh HOST keelfs setup --invitation -"

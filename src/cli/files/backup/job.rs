@@ -83,8 +83,8 @@ impl BackupJob<'_> {
     }
 
     /// Words an error of the backup. A backup of the live tree reads from a view: one node keeps the state as of
-    /// `start.entry`. So the backup fails if that node drops the view, which it reports as `SessionEnded`, or is
-    /// silent.
+    /// `start.entry`. So the backup fails if that node drops the view, which it reports as `SessionEnded`. The backup
+    /// also fails if that one node is silent, which the client reports as `NoMajority`, like any timeout.
     fn save_error(&self, error: save::Error, start: &Start) -> ExitError {
         match error {
             save::Error::Archive(error) => self.write_error(error),
@@ -103,6 +103,7 @@ impl BackupJob<'_> {
                     start.entry
                 ),
             ),
+            // A snapshot does not change, so an inode in it can vanish only together with the whole snapshot.
             save::Error::Call(path, Failure::Refused(Refusal::NoSuchInode)) if self.snapshot.is_some() => {
                 ExitError::new(
                     Exit::NotFound,

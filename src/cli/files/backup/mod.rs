@@ -82,6 +82,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
     // The archive is complete, so a file now gets its final name.
     destination.keep()?;
 
+    // Standard output may be redirected to a file in a mount. `/dev/stdout` is then a link to that file.
     warn_if_inside(args.to.as_deref().unwrap_or("/dev/stdout".as_ref()), saved.start.cluster);
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&path, &saved, details, is_on_stdout, output)?;
@@ -116,7 +117,8 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
 
     let view = Arc::new(open_view(&tree, job.path).await?);
     let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
-    let saved = save(remote, job, cluster, tree.as_of(view.clone()), view.at().0).await;
+    let entry = view.at().0;
+    let saved = save(remote, job, cluster, tree.as_of(view.clone()), entry).await;
     renewing.abort();
     view.end().await;
     saved
@@ -130,6 +132,7 @@ async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, 
     let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
     if let Some(since) = job.since {
         start.since = Some(increment::entry(since, &start)?);
+        // The new archive must not replace a backup that it continues.
         if let Some(file) = job.destination.file() {
             increment::check_replaced(file, since, &start)?;
         }
@@ -137,7 +140,8 @@ async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, 
     job.write(&source, start).await
 }
 
-/// Asks a node to keep its current state for this backup. `path` is only for the error messages.
+/// Asks a node to keep its current state for this backup. A node that already keeps too many views answers `None`.
+/// `path` is only for the error messages.
 async fn open_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     match tree.proxy.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
@@ -167,6 +171,7 @@ async fn renew(view: Arc<View>, timeout: Duration) {
 /// Prints the result: on standard error if the archive is on standard output. `details` has further fields for the JSON
 /// object.
 fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> ExitResult {
+    // Damaged files are omitted only with `--data`, and `Disk::conclude` reports them.
     let Saved { start: Start { entry, since, .. }, members, bytes, omitted: Omitted { sockets, .. } } = *saved;
     if sockets > 0 {
         console::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));

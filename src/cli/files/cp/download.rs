@@ -21,7 +21,7 @@ impl Copier<'_> {
     pub async fn download(&self, from: &TreePath, to: &Path, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
-        let has_hard_links = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
+        let has_other_names = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
 
         // With `--preserve`, the copy is private until it gets the owner and the mode of its source.
         let mode = if self.preserve { 0o600 } else { item.mode };
@@ -29,14 +29,16 @@ impl Copier<'_> {
         let size = self.read_into(copy.as_file_mut(), from, &failed).await?;
 
         if !self.preserve {
-            // An existing target keeps its owner and its mode.
+            // `install` lets an existing target keep its owner, its mode and its other names.
             modes::install(copy, &target).context(failed)?;
-        } else if has_hard_links {
-            // The target keeps its inode, so that its other names get the new content too.
+        } else if has_other_names {
+            // `install` writes into the target's inode, so that its other names get the new content too. So the
+            // attributes of the source are set on the target, and not on the copy.
             modes::install(copy, &target).context(failed)?;
             set_local(&target, item).context(failed)?;
         } else {
-            // The copy gets the attributes of the source, and so needs nothing from the file that it replaces.
+            // The copy gets the attributes of the source, and so needs nothing from the file that it replaces. A plain
+            // rename is enough.
             set_local(copy.path(), item).context(failed)?;
             copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
         }

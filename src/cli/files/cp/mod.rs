@@ -41,15 +41,16 @@ struct CopyTask {
     to: Endpoint,
     /// The attributes of `from`.
     item: FileInfo,
-    /// `to` is the target in the arguments, and not a path below that target. Only then is a symbolic link at `to`
-    /// followed. Any other link may have been created by this `cp`, and could lead a later file out of the target.
+    /// `to` is the target in the arguments, and that target is not an existing directory. Only then is a symbolic link
+    /// at `to` followed. A link below the target may have been created by this `cp`, and could lead a later file out of
+    /// the target.
     is_named: bool,
     /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
     /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
     top_target_ino: Option<u64>,
 }
 
-/// The result of a [`CopyTask`].
+/// The result of a [`CopyTask`]. A symbolic link counts as a file of 0 bytes.
 enum TaskOutcome {
     File { bytes: u64 },
     Directory { entries: Vec<CopyTask> },
@@ -132,6 +133,7 @@ impl Copier<'_> {
     /// Copies all sources. An error that concerns only one file goes into `copied`. A returned error ends the copy.
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
         // The sources go into the target if that is a directory. Otherwise the only source gets the target's name.
+        // `target.is_directory` says only that the argument is spelled as a directory, as with a slash at its end.
         let into_directory = match self.stat(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
@@ -178,6 +180,7 @@ impl Copier<'_> {
         while let Some((endpoint, item)) = copied.unfinished_directories.pop() {
             self.set_attributes(&endpoint, &item).await?;
         }
+        // `make_directory` has given the owner all permissions on new local directories, so that they could be filled.
         self.remove_added_permissions()
             .context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
@@ -189,6 +192,7 @@ impl Copier<'_> {
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
             (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
+            // Follow the links in the directories of the path, but not a link at its end.
             (Endpoint::Tree(path), Links::Keep) => {
                 Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?)
             }
@@ -213,6 +217,7 @@ impl Copier<'_> {
         let top_target_ino = match item.kind {
             FileKind::Directory => {
                 self.make_directory(&to, &item, if is_named { Links::Follow } else { Links::Keep }).await?;
+                // The inode of `to`, or `None` unless `from` and `to` are in the same tree.
                 self.common_inode(&from, &to).await?
             }
             _ => None,
@@ -268,7 +273,8 @@ impl Copier<'_> {
                 if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
-                // `first_task` has already created a named target.
+                // `first_task` has already created the copy of a source argument. If that copy is not the named target,
+                // this creates it again, which is harmless: `make_directory` accepts an existing directory.
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
@@ -307,10 +313,11 @@ impl Copier<'_> {
             Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
         };
         // The write removes the expiry of an existing file, which the user may not expect.
-        let file = warn_of_removed_expiries(self.tree, [to], write).await?;
+        let metadata = warn_of_removed_expiries(self.tree, [to], write).await?;
         if self.preserve {
-            self.set_in_tree(to, file.0.ino, item).await?;
+            let attributes = &metadata.0;
+            self.set_in_tree(to, attributes.ino, item).await?;
         }
-        Ok(file.size())
+        Ok(metadata.size())
     }
 }

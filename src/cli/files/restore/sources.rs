@@ -72,7 +72,8 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
             ));
         }
         let mut source = open(&path)?;
-        // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory.
+        // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory. With
+        // `needs_all_files`, the reader refuses such an archive.
         source.reader.needs_all_files = args.replace;
         let misplaced = match sources.last() {
             None => series::misplaced_as_first(source.start.as_ref()),
@@ -92,8 +93,9 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
     let mut selector = Selector::default();
     let mut progress = Progress::new();
     let mut reopened_archives = Vec::new();
-    for (archive, source) in sources.into_iter().enumerate() {
-        // Reading consumes `source`, so open the file a second time for the restore itself.
+    for (archive_index, source) in sources.into_iter().enumerate() {
+        // Reading consumes `source`, so open the file a second time for the restore itself. If the description at its
+        // start differs now, another backup has taken the file's name.
         let reopened = open(&source.path)?;
         if reopened.start != source.start {
             return Err(unusable(&source.name, "it was replaced meanwhile; repeat the restore").into());
@@ -106,7 +108,9 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
             bytes += data_bytes(&item);
             if let Item::Member(member, _) = item {
                 members += 1;
-                selector.add(archive, members, member).map_err(|failed| failed.in_archive(&reopened.name))?;
+                // The selector identifies a member by its archive and its position there, counted from 1.
+                let position = members;
+                selector.add(archive_index, position, member).map_err(|failed| failed.in_archive(&reopened.name))?;
             }
             progress.count("reading", members, bytes);
         }

@@ -48,7 +48,8 @@ pub struct Floor {
 
 /// A table of the rates in one or two directories, followed by the times of the hardware.
 pub fn text(report: &Report, directories: &[PathBuf]) -> String {
-    // Without a second directory, its column has only dashes, and is left out.
+    // Each directory has a column, headed by its path. Without a second directory, the second column has only dashes,
+    // and `columns` leaves it out.
     let heads =
         [0, 1].map(|column| directories.get(column).map_or("-".into(), |path| for_stdout(path.as_os_str().as_bytes())));
     let rows = report.operations.iter().map(|operation| {
@@ -81,7 +82,8 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     lines.join("\n")
 }
 
-/// Formats a rate with three digits, or as many as its integer part has, and with commas between the thousands.
+/// Formats a rate with commas between the thousands. A rate below 100 gets decimals, so that three digits are shown:
+/// `9.50`, `12.3`, `999`, `1,000`.
 pub fn number(value: f64) -> String {
     let decimals = match value {
         ..10.0 => 2,

@@ -73,7 +73,9 @@ fn on_replaced_mounts() -> Option<Finding> {
 /// Finds the workloads that see the local directory under a mount instead of the mount, for example because they were
 /// started before the mount existed.
 fn on_local_directories() -> Option<Finding> {
-    let devices: BTreeSet<_> = workloads::mounts_of(std::process::id()).iter().map(|mount| mount.device).collect();
+    let mounts_of_machine = workloads::mounts_of(std::process::id());
+    let devices: BTreeSet<_> = mounts_of_machine.iter().map(|mount| mount.device).collect();
+    // `local_view` finds out whether the process sees the directory that the keelfs mount with this device hides.
     let is_user = |pid: &u32| devices.iter().any(|device| workloads::table_of(*pid).local_view(*device).is_some());
     let users = list_of(Workload::all().iter().filter_map(Workload::main_process).filter(is_user))?;
     Some(Check::Mounts.bad(
@@ -90,6 +92,7 @@ fn on_deleted_volumes() -> Option<Finding> {
     'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
         // A workload may also see copies of the machine's own mounts. Those are not volumes.
         for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
+            // `link` is a path through `/proc` by which this process reaches the workload's volume.
             match probe::health(&volume.link) {
                 Health::Deleted => users.push(pid),
                 // The probe has timed out, as during an outage. Give up, because each further probe would time out too.
@@ -104,8 +107,8 @@ fn on_deleted_volumes() -> Option<Finding> {
     ))
 }
 
-/// The name of a container that has a volume in a mount at one of these mount points. A stopped container counts if it
-/// has a restart policy.
+/// The name of a container or service that has a volume in one of the machine's keelfs mounts, whose mount points are
+/// `points`. A stopped container counts if it has a restart policy.
 pub fn container_using(points: &[PathBuf]) -> Option<String> {
     // First ask the container engines that keelfs knows. Those that do not run or do not answer are skipped.
     for engine in Engine::ALL {
@@ -116,7 +119,8 @@ pub fn container_using(points: &[PathBuf]) -> Option<String> {
         }
     }
 
-    // That misses named volumes, and the containers of other engines. The kernel's tables of mounts show those too.
+    // The search above misses named volumes, and the containers of other engines. The kernel's tables of mounts show
+    // those too. This search does not need `points`, because `mounts_of` returns only keelfs mounts.
     let mounts_of_machine = workloads::mounts_of(std::process::id());
     let has_volume = |pid: &u32| workloads::mounts_of(*pid).iter().any(|mount| !mount.mirrors(&mounts_of_machine));
     Workload::all().iter().filter_map(Workload::main_process).find(has_volume).and_then(name_of)

@@ -21,7 +21,7 @@ use crate::text::size;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Format the reports as a table. Columns without values are left out.
+/// Format the reports as a table. A missing value is a dash, and [`columns`] leaves out a column that has only dashes.
 pub fn table(reports: &[NodeReport]) -> String {
     let heads = [
         "NODE",
@@ -65,6 +65,7 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
         or_dash(report.last_log),
         or_dash(report.applied),
         or_dash(report.lag),
+        // The column `START`: how often the node has started.
         or_dash(report.incarnation),
         or_dash(hash),
         if report.storage_full == Some(true) { "full".into() } else { "-".into() },
@@ -130,6 +131,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 /// Prints the delegations for which other clients wait. If a mount dies while it holds a delegation, programs on other
 /// mounts wait for those files, and get at most an error number. This output tells their user the reason.
 async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult {
+    // This output is only a hint, so `keelfs status` does not fail if the delegations cannot be fetched.
     let Ok(tree) = remote.tree().await else { return Ok(()) };
     for delegation in tree.delegations().await.unwrap_or_default() {
         if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {

@@ -138,20 +138,23 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
     }
     frame += CLEAR_REST_OF_SCREEN;
 
-    // If the first row has space, move the cursor to its right end, and show the help.
+    // If the first row has space for the help and a gap before it, move the cursor to the right end, and show the help.
     let first_width = lines.first().map_or(0, |line| line.text.chars().count());
-    if first_width + HELP.len() + 2 <= columns {
+    let gap = 2;
+    if first_width + gap + HELP.len() <= columns {
         frame += &format!("\x1b[1;{}H{HELP}", columns - HELP.len() + 1);
     }
     frame
 }
 
-/// Break a line at spaces, or within a word that is longer than the screen is wide. Further rows are indented.
+/// Break a line at spaces, or within a word that is longer than the screen is wide. Further rows are indented, unless
+/// the screen is very narrow.
 fn wrap(text: &str, columns: usize) -> Vec<String> {
     let mut rows = Vec::new();
     let mut rest: Vec<char> = text.chars().collect();
     let indent = if columns > 20 { "  " } else { "" };
     while rest.len() > columns {
+        // The search includes the first character beyond the row: if that is a space, the word before it just fits.
         let last_space = rest[..=columns].iter().rposition(|character| *character == ' ');
         // Break at the last space that fits, and drop that space. But a space of the indent does not count: breaking
         // there would not shorten the rest, and this loop would never end.
