@@ -50,6 +50,7 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
         Some(remote) => Ok(remote),
+        // Not `with_keys`: `nearest` finds the certificate of `local` itself, and refuses `--tls` for a trial cluster.
         None => nearest(args, Some(local), None),
     }
 }
@@ -145,15 +146,16 @@ fn warn_of_hidden_cluster(trial: &ClusterDir) {
 /// The cluster that a mount shows, with the certificate that the caller would use for that cluster anyway. `None`: the
 /// mount does not tell its cluster, or the certificate needs root.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
-    // A trial cluster has its own certificates, which are used unless the user names one.
-    let has_keys = client::keys_directory(args.tls.as_deref())?.is_some();
-    if !has_keys && let Some(trial) = trial_cluster_of(mount) {
+    // A trial cluster has its own certificates, which are used unless the user names one in `--tls` or `KEELFS_TLS`.
+    let user_names_keys = client::keys_directory(args.tls.as_deref())?.is_some();
+    if !user_names_keys && let Some(trial) = trial_cluster_of(mount) {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
-    // Without a certificate, the nodes would only refuse the connection. After `None`, the caller falls back on
+    // If the user names no certificate, that of this machine is needed, which perhaps only root can read. Without a
+    // certificate, the nodes would only refuse the connection. After `None`, the caller falls back on
     // `Remote::of_machine`, whose error gives better advice.
-    if !has_keys && node_of_package()?.needs_root() {
+    if !user_names_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }
     let nodes = NodeList(origin.nodes.iter().map(|node| (*node).into()).collect());

@@ -102,6 +102,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Setup(args) => block_on(setup::setup(args, output)),
         Subcommand::Invite(args) => block_on(invite::invite(args, output)),
         Subcommand::Init(args) => serve::init(args, output),
+        // With `--config`, the command line is parsed again, together with the settings in that file.
         Subcommand::Serve(args) => serve::serve(config::complete(args, std::env::args_os().collect())?),
         Subcommand::Join(args) => block_on(join::join(args, output)),
         Subcommand::Recover(args) => block_on(recover::recover(args, output)),

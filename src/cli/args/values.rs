@@ -100,7 +100,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         .map_err(|_| format!("{text:?} is not a number of bytes: use 4096, 64K, 4M or 1G"))
 }
 
-/// A signal by name (with or without `SIG`) or by number.
+/// One of the signals in `SIGNALS`, given by name (with or without `SIG`) or by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignalName(pub Signal);
 

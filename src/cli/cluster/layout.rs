@@ -18,8 +18,8 @@ use std::path::PathBuf;
 
 const DEFAULT_NODES: u64 = 5;
 const DEFAULT_BASE_PORT: u16 = 7700;
-/// By default, a node's port for the cs733 protocol is so far above its own port. If that would exceed the highest
-/// port, it is so far below.
+/// The default distance between the base port of the nodes and that for the cs733 protocol. The ports for cs733 lie
+/// above those of the nodes, or below them if they could otherwise exceed the highest port.
 const CS733_DISTANCE: u16 = 1000;
 /// The highest base port that leaves room for the largest trial cluster, which has seven nodes.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;
@@ -87,6 +87,8 @@ pub fn checked_mounts(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap
         if !ids.contains(node) {
             return Err(ExitError::usage(format!("--mount {node}={}: there is no node {node}", path.display())));
         }
+        // `points::absolute` resolves the links in the parent, which must therefore exist. A bare name has an empty
+        // parent, which is the working directory.
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
         }

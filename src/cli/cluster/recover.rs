@@ -25,7 +25,8 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         let data = dir.join(format!("node-{id}"));
         let directory = DataDirectory::open(&data)?;
         // The directory must belong to the node that its name says, and have an IP address as all trial nodes do.
-        let Some(NodeAddress::At(address)) = directory.address().filter(|_| directory.node == id).cloned() else {
+        let address_if_same_node = directory.address().filter(|_| directory.node == id).cloned();
+        let Some(NodeAddress::At(address)) = address_if_same_node else {
             return Err(ExitError::failed(format!("{} is the data of node {}", data.display(), directory.node)));
         };
         let above_base = |base: u16| SocketAddr::new(address.ip(), base.saturating_add(id as u16));
@@ -34,6 +35,7 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         nodes.push(NodeConfig { id, address, cs733: Some(cs733), metrics, mount: mounts.remove(&id) });
         cluster_ids.push(directory.cluster);
     }
+    // `dedup` leaves a single id only if all nodes belong to the same cluster.
     cluster_ids.dedup();
     let [cluster_id] = cluster_ids[..] else {
         return Err(ExitError::failed(format!("{} holds nodes of several clusters", dir.display())));

@@ -85,6 +85,7 @@ fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
         is_outdated |= mount_options(&[options]) != mount_options(wanted);
     }
+    // If `cluster.toml` has no options, there is no `-o` to advise. `-o defaults` is saved like any other option.
     if is_outdated && !wanted.is_empty() {
         let option = format!("-o {}", shell_word(wanted.join(",").as_ref()));
         warn(&format!(
@@ -134,10 +135,12 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
 
 /// Whether the arguments name ports that differ from those of an existing node.
 fn asks_for_other_ports(args: &StartArgs, node: &NodeConfig) -> bool {
-    // A node's port is a base port plus the node's id. A base port that is not given does not differ.
+    // A node's port is a base port plus the node's id. `differs` is false if the base port is not given, or if the node
+    // has no such port.
     let differs = |base: Option<u16>, address: Option<SocketAddr>| {
         base.zip(address).is_some_and(|(base, address)| u64::from(base) + node.id != u64::from(address.port()))
     };
+    // Of the three ports, `cluster start` leaves out only that for metrics, unless its base port is given.
     let adds_metrics = args.metrics_base_port.is_some() && node.metrics.is_none();
     adds_metrics
         || differs(args.base_port, Some(node.address))

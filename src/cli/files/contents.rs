@@ -22,8 +22,10 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 /// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    // Reading follows a symbolic link at the end of the path. Refuse a local path whose link leaves its mount.
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     let read = async |live: &Client| {
+        // With `--snapshot`, this is a client of that snapshot, and otherwise of the live tree.
         let client = &paths::tree(live, snapshot).await?;
         if output.json { print_json(client, path, output).await } else { print(client, path).await }
     };
@@ -77,9 +79,9 @@ async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, out
         .with_tree(async |client| {
             paths::check_file(client, path).await?;
             // A write without `--ttl` removes the file's expiry, which the user may not expect.
-            let may_lose_expiry = if args.ttl.is_none() { vec![path] } else { Vec::new() };
+            let paths_losing_expiry = if args.ttl.is_none() { vec![path] } else { Vec::new() };
             let write = Box::pin(write_input(client, path, input, args, if_version, output));
-            warn_of_removed_expiries(client, may_lose_expiry, write).await?;
+            warn_of_removed_expiries(client, paths_losing_expiry, write).await?;
             Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
             Ok(())
         })

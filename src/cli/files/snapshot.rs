@@ -33,7 +33,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Schedule(args) => &args.remote,
         Limit(args) => &args.remote,
     };
-    // Only `restore` has paths: the restored one, and that in `--to`.
+    // Only `restore` has paths. `paths[0]` will be the restored path, and `paths[1]` that in `--to`, if it is given.
     let given = match &subcommand {
         Restore(args) => [&args.path].into_iter().chain(&args.to).collect(),
         _ => Vec::new(),
@@ -223,6 +223,7 @@ async fn restore(
     // Prepare the restore, which changes nothing yet. Collect all that will be reported about it now, because running
     // the restore consumes it.
     let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
+    // A dry run lists what it would do. `--missing` lists its effects in a real run too: the names that it brings back.
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
     if is_link {
@@ -244,7 +245,9 @@ async fn restore(
     }
     if !args.dry_run {
         let mut progress = Progress::new();
-        let show_progress = move |names_so_far| progress.count("restoring", names_so_far, 0);
+        // A restore from a snapshot copies no data.
+        let bytes_copied = 0;
+        let show_progress = move |names_so_far| progress.count("restoring", names_so_far, bytes_copied);
         restore.run(args.force, &mut Signals::listen()?, show_progress).await?;
     }
 
@@ -260,6 +263,8 @@ async fn restore(
         object["dry_run"] = true.into();
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
     }
+    // If the cluster cannot tell who has the former files open, `has_replaced` decides whether the user is warned of
+    // that. The restore of a mere symbolic link gets no such warning.
     let has_replaced = args.replace && !is_link;
     object["still_used_by"] = report::warn_of_users(tree, &deleted_files_filter, has_replaced).await.into();
     output.show(&with_path(to, object), || {
@@ -273,11 +278,12 @@ async fn restore(
     })
 }
 
-/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. `to` is the target in
+/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. `to` is the path in
 /// `--to`.
 ///
-/// If `path` is a symbolic link in the snapshot, the link's target is restored, as `read` and `history` show the
-/// target. But without `--to`, if the link leads elsewhere now than in the snapshot, the link itself is restored.
+/// If `path` is a symbolic link in the snapshot, the file that the link leads to is restored, as `read` and `history`
+/// show that file. But without `--to`, if the link leads elsewhere now than in the snapshot, the link itself is
+/// restored. So is a link that leads to no file of the snapshot.
 async fn restored_paths(
     old: &Client,
     live: &Client,
@@ -285,16 +291,17 @@ async fn restored_paths(
     to: Option<&TreePath>,
 ) -> ExitResult<(TreePath, TreePath)> {
     let failed = |error: Error| error.during("restore", path);
-    let target = old.target_or_link(path).await.map_err(failed)?;
+    let old_destination = old.target_or_link(path).await.map_err(failed)?;
     if let Some(to) = to {
-        return Ok((target, paths::followed_above(live, "restore", to).await?));
+        return Ok((old_destination, paths::followed_above(live, "restore", to).await?));
     }
 
-    // If `path` is no link, then `link` is the same as `target`.
+    // If `path` is no link, then `link` is the same as `old_destination`.
     let link = paths::followed_above(old, "restore", path).await?;
     let restored = match live.real_path(&link).await {
-        Ok(now) if now == target => target,
+        Ok(live_destination) if live_destination == old_destination => old_destination,
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(failed(error).into()),
+        // In the live tree, the link leads elsewhere, or cannot be followed.
         _ => link,
     };
     Ok((restored.clone(), restored))

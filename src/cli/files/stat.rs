@@ -13,12 +13,12 @@ pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let client = &remote.tree().await?;
     // As with stat(1), a symbolic link at the end of the path is shown itself, unless a slash follows it.
-    let real = &paths::followed_above(client, "stat", path).await?;
+    let followed = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
-        return show_version(output, path, client.metadata(real).await?.version());
+        return show_version(output, path, client.metadata(followed).await?.version());
     }
 
-    let found = client.on_file(real, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
+    let found = client.on_file(followed, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
     let (file, ttl_seconds) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
     output.show(&stat_json(path, &file, ttl_seconds), || stat_text(path, &file, ttl_seconds))
 }

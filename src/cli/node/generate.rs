@@ -30,6 +30,7 @@ pub fn generate(dir: &Path) -> ExitResult {
     std::fs::write(settings_file, template).context(what)?;
 
     let mut command = CommandLine::command().disable_help_subcommand(true);
+    // `build` completes the subcommands with what they inherit: their full names, and the global flags.
     command.build();
     write_pages(&command, dir).context(what)
 }
@@ -40,6 +41,7 @@ fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
         write_pages(subcommand, dir)?;
     }
     let man = Man::new(command.clone()).manual("keelfs manual").source(NAME);
+    // The sections are rendered one by one, so that `notes_section` can format the text after the options.
     let mut page = Vec::new();
     man.render_title(&mut page)?;
     man.render_name_section(&mut page)?;

@@ -47,7 +47,8 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
     // The invitation passes on those mount options of this machine on which all machines should agree, such as
-    // `write-behind`. They are the ones that a mount without any options would lack.
+    // `write-behind`. `lacking` considers only such options, and returns those that its second list has and its first
+    // list lacks. With an empty first list, it picks them out of this machine's options.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
         let no_options = "";
         invitation.options = mount_options::lacking(no_options, &settings.options.join(",")).join(",");
@@ -57,13 +58,14 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
 }
 
 async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, output: Output) -> ExitResult {
-    let Revocation { list, count, refusing, has_old_nodes } = revoke(authority, name, find::cluster(remote)).await?;
-    output.show(&json!({ "list": list.to_string_lossy(), "revoked": count, "nodes": refusing }), || {
+    let Revocation { list: list_file, count, refusing: refusing_nodes, has_old_nodes } =
+        revoke(authority, name, find::cluster(remote)).await?;
+    output.show(&json!({ "list": list_file.to_string_lossy(), "revoked": count, "nodes": refusing_nodes }), || {
         // Nodes of earlier releases do not take the list of revoked certificates, so the user must install it there.
         if has_old_nodes {
-            format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
+            format!("Not all nodes refuse {name} yet. {}", how_to_install(&list_file, count))
         } else {
-            format!("{name} is revoked. These nodes refuse its certificate: {}", refusing.join(", "))
+            format!("{name} is revoked. These nodes refuse its certificate: {}", refusing_nodes.join(", "))
         }
     })
 }
@@ -96,6 +98,7 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
         }
         registry => registry?,
     };
+    // Warn of each node that responds, but does not give its copy of the ledger. A node that is down gets no warning.
     for node in &registry.nodes {
         if let Err(why @ (GossipError::Failed(_) | GossipError::Unsupported)) = &node.contact {
             warn(&format!("{} does not list certificates: {why}", node.name));

@@ -48,9 +48,9 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         )));
     }
 
-    // Examine the log without changing it.
-    let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
-    let _locked = lock(&directory.path)?;
+    // Examine the log without changing it. A dry run never writes, so it may share the directory with other readers.
+    let acquire_lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
+    let _locked = acquire_lock(&directory.path)?;
     let read_only_log = open(&directory)?;
     let log_end = log_end(&read_only_log).context(|| format!("cannot read the log in {data}"))?;
     let log_end = log_end.ok_or_else(|| no_data(&local.data, Exit::Failed))?;
@@ -59,6 +59,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         return report(&directory, &log_end, lost.as_ref(), output);
     }
 
+    // The certificate directory comes from `--tls`, or else from `KEELFS_TLS`, or else from the node's settings.
+    // `local.keys` reads the flag and the settings, and `keys_directory` reads the variable.
     let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     check_other_nodes(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
@@ -169,6 +171,7 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
         )));
     }
 
+    // This timeout covers both steps of the check: reaching the nodes, and then `MAJORITY_TIMEOUT` for their majority.
     let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
     check_majority_is_lost(directory, old_cluster).await?;
 
@@ -218,6 +221,7 @@ async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> Ex
 /// run on that node.
 fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
     let own = log_end.last.index;
+    // A node reads these two indexes from different sources. It has the data up to the higher one.
     let other = replica.last_log.max(replica.applied);
     let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
     if other > own {

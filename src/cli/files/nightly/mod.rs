@@ -54,13 +54,16 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
         return refused("it is no directory; mount its file system, and create it");
     }
     let directory = directory.canonicalize().context(|| what.clone())?;
-    if MountedPath::find(&directory, ANSWER_TIME).context(|| what.clone())?.is_some() {
+    let is_in_keelfs = MountedPath::find(&directory, ANSWER_TIME).context(|| what.clone())?.is_some();
+    if is_in_keelfs {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
     let local = find::node_of_package()?;
     if local.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
         return refused("it is in the data directory of this node; name a directory on another disk");
     }
+    // `/etc/fstab` may ask for a mount at or above the directory. While that mount is missing, the directory is on the
+    // disk beneath the mount point, and the mount would later hide the backups.
     if let Some(point) = settings::missing_mount(&directory) {
         return refused(&format!("{0} is not mounted; run `mount {0}`", shell_word(&point)));
     }
@@ -78,8 +81,9 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     let former = settings::load().unwrap_or(None);
     settings::save(&plan)?;
     warn_of_surplus(&plan, former, &series);
-    // Each report stores the plan's directory and interval in the cluster. No further change is needed here.
-    report_to(&remote, &plan, |_| {}).await;
+    // Store the plan's directory and interval in the cluster's record of this machine. The record's other fields stay.
+    let no_other_change = |_: &mut record::NightlyRecord| {};
+    report_to(&remote, &plan, no_other_change).await;
 
     let has_timer = manager::has_systemd();
     if has_timer {
@@ -126,6 +130,7 @@ async fn turn_off(output: Output) -> ExitResult {
     settings::remove()?;
     let machine = own_name();
     if was_on {
+        // The backup is off by now, so a failure is only a warning. `NotFound`: there was no record to remove.
         match remove_record(&machine).await {
             Err(why) if why.exit != Exit::NotFound => warn(&format!(
                 "{why}; if `keelfs status` misses these backups, run `keelfs nightly off --machine {machine}`"

@@ -17,8 +17,8 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::lineage;
 
-/// Checks a restore into the target `path`, which now contains `old_names`. `start` describes the first archive, if
-/// that is a backup.
+/// Checks a restore into the directory `path`, the *target*, which now contains `old_names`. `start` describes the
+/// first archive, if that is a backup.
 pub async fn check(
     remote: &Remote,
     args: &RestoreArgs,
@@ -29,12 +29,14 @@ pub async fn check(
     let Some(first_old_name) = old_names.first() else { return Ok(()) };
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
 
-    // `below` and `own_path` are set only if the saved directory was below the target. If a backup of `/srv/app` is
-    // restored into `/srv`, then `below` is `app`, and `own_path`, where the backup belongs, is `/srv/app`.
-    let target = remote.whole_path(path);
+    // With a scoped certificate, `path` begins at the certificate's directory. The backup's path begins at the root of
+    // the whole tree, so it is compared with `whole_target`, which begins there too.
+    let whole_target = remote.whole_path(path);
     let saved = start.map(|start| saved_path(start, args));
-    let below = saved.as_ref().and_then(|saved| relative_path(saved, &target));
-    let own_path = below.map(|below| format!("{}/{below}", escaped(path).trim_end_matches('/')));
+    // The next two are set only if the saved directory was below the target. If a backup of `/srv/app` is restored into
+    // `/srv`, then `subpath` is `app`. `own_path` is where the backup belongs, as the user would type it: `/srv/app`.
+    let subpath = saved.as_ref().and_then(|saved| relative_path(saved, &whole_target));
+    let own_path = subpath.map(|subpath| format!("{}/{subpath}", escaped(path).trim_end_matches('/')));
 
     if !args.replace {
         let how = match &own_path {
@@ -52,13 +54,13 @@ pub async fn check(
 
     // The saved directory would replace one of its former ancestors. That is probably a mistake if the user has named
     // no target, or if the backup seems to come from this tree. Only in the second case can `--force` override this.
-    if let (Some(start), Some(below), Some(own_path)) = (start, below, own_path) {
+    if let (Some(start), Some(subpath), Some(own_path)) = (start, subpath, own_path) {
         let cluster = remote.cluster().await?;
         // A cluster supersedes the one from which `keelfs recover` has made it.
         let is_of_this_cluster = cluster == start.cluster || lineage::supersedes(cluster, start.cluster);
-        // A backup of another cluster also seems to come from here if the target contains the first name of `below`.
-        let first_name_of_below = below.split('/').next();
-        let leads_to_saved = |name: &Name| first_name_of_below == Some(&name.as_bytes().escape_ascii().to_string());
+        // A backup of another cluster also seems to come from here if the target contains the first name of `subpath`.
+        let first_name_of_subpath = subpath.split('/').next();
+        let leads_to_saved = |name: &Name| first_name_of_subpath == Some(&name.as_bytes().escape_ascii().to_string());
         let is_from_here = is_of_this_cluster || old_names.iter().any(leads_to_saved);
         if args.path.is_none() || (is_from_here && !args.force) {
             return refused(format!(
@@ -70,8 +72,9 @@ pub async fn check(
         }
     }
 
-    // The default target, the root, is replaced only by a backup of the root.
-    if args.path.is_none() && start.is_none_or(|start| start.path != target) {
+    // The default target, the root, is replaced only by a backup of the root. `--only` requires a named target, so for
+    // the default target, `start.path` is the same as `saved`.
+    if args.path.is_none() && start.is_none_or(|start| start.path != whole_target) {
         let archive = args.archive.display();
         refused(format!(
             "{archive} is no backup of the whole tree, which would be deleted; name the directory that it replaces, as in `{}`",

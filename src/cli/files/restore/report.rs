@@ -123,6 +123,7 @@ async fn has_locks(tree: &Client, target: &TreePath) -> bool {
     // A page of the answer may be empty although more follow. `next` is the inode after which the next page begins; no
     // inode has the number 0.
     let mut next = Some(Ino(0));
+    // One locked file decides the result, so a page need not have more.
     let files_max = 1;
     while let Some(after) = next
         && let Ok(locked) = tree.ask(ask::locks(target.ino, after, files_max)).await
@@ -136,7 +137,8 @@ async fn has_locks(tree: &Client, target: &TreePath) -> bool {
 }
 
 /// After a restore: warn of the mounts whose programs may still use the deleted files that `filter` selects, and return
-/// the labels of these mounts. A mount needs a moment to report that it uses none, so this asks for [`ANSWER_TIME`].
+/// the labels of these mounts. A mount needs a moment to report that it uses none, so this repeats its query until no
+/// such mount is left, or until [`ANSWER_TIME`] has passed.
 ///
 /// `None`: the cluster does not tell, because the certificate is scoped or a node is old. That causes a warning only if
 /// the restore has replaced files (`has_replaced`).
@@ -165,6 +167,7 @@ pub async fn warn_of_users(tree: &Client, filter: &DeletedFilesFilter, has_repla
 /// A silent mount cannot report, and is among `users` even if it uses nothing. So it gets a milder warning.
 async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
+    // Several sessions may have the same label. A user is silent only if it has a session, and all of them are silent.
     let is_silent = |user: &&String| {
         let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
         Duration::from_nanos(idle_ns.unwrap_or_default()) >= SILENT_TIME

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 /// How often a disk sync and a round trip are measured. The fastest time counts.
 const TRIES: usize = 10;
-/// The number of nodes for the floor, if no cluster is found.
+/// The floor is measured with as many nodes as have responded. This is their number if none has, as without a cluster.
 const DEFAULT_NODES: usize = 5;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -76,8 +76,8 @@ pub fn check(local: &Local) -> Vec<Finding> {
 /// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
 fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     let (file, settings) = local.settings_of_node()?;
-    let directory = DataDirectory::open(&settings.data).ok()?;
-    if directory.removed {
+    let data_directory = DataDirectory::open(&settings.data).ok()?;
+    if data_directory.removed {
         return None;
     }
     let has_unit = local.settings_of_package().is_some() && manager::has_node_unit();
@@ -116,6 +116,8 @@ pub fn check_containers(local: &Local) -> Vec<Finding> {
     if mounts.is_empty() {
         return Vec::new();
     }
+    // A container may also reach the tree through a line of fstab that `keelfs setup` has not made, such as a bind
+    // mount. So the mount points of all lines that show the tree count too.
     let points: Vec<_> = mounts.into_keys().chain(fstab::lines().into_iter().map(|line| line.target)).collect();
     let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
     vec![CHECK.bad(
@@ -304,13 +306,15 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     }
     let WantedMount { file, directory, options, is_of_node, .. } = wanted?;
 
-    // In the arguments of the process, the nodes and the directory come right after this flag.
+    // The process was started as `keelfs mount --own-session EXPORT MOUNT_POINT`. The flag has no value of its own, but
+    // `option` returns the argument after it: the export, which names the nodes and the directory of the tree.
     let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;
     if let Some(directory) = directory.as_ref().filter(|directory| **directory != export.path) {
         return Some(format!("shows {}, but {file} asks for {directory}", export.path));
     }
 
-    // The kernel's flag `ro` is compared only for a node's mount. A client's mount may have that flag without the
+    // `mount -o remount,ro` makes a mount read-only without changing the arguments of its process, so look at the
+    // kernel's flag `ro`. That flag is compared only for a node's mount. A client's mount may have the flag without the
     // option, because the client's certificate allows only reading.
     let is_node_mount_read_only = *is_of_node && table::mounted_at(path)?.has("ro");
     if is_node_mount_read_only && !comparable_options(options)?.read_only {

@@ -195,6 +195,7 @@ fn node_row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     [
         report.id.to_string(),
         report.host.clone(),
+        // The name may be empty, and `or_dash` shows an empty text as a dash too.
         or_dash(Some(for_stdout(name.as_bytes()))),
         match report.down_seconds {
             Some(seconds) => format!("down for {}", duration(Duration::from_secs(seconds))),
