@@ -70,6 +70,7 @@ impl Client {
     /// End the client's session, also for its clones: later changes fail. Without this, the cluster ends it 30 seconds
     /// after the last clone was dropped.
     pub async fn close(&self) {
+        // `wait` returns only once the tracker is closed and its tasks have ended.
         self.releases.close();
         tokio::join!(self.proxy.close(), self.releases.wait());
     }
@@ -210,7 +211,8 @@ impl Client {
         }
     }
 
-    /// The directory and the name of a path that is to be created or removed.
+    /// The directory and the name of a path that is to be created or removed. Only the live tree can be changed, so
+    /// this is not for a client whose [`root`](Client::root) is in a snapshot.
     pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
         if parent.is_root() {
@@ -225,6 +227,7 @@ impl Client {
     /// The mode of a new file at this path: `mode` without the bits of the umask. If the directory has a default access
     /// list, the umask does not apply.
     pub(crate) async fn new_mode(&self, path: &TreePath, mode: u32) -> Result<u32> {
+        // If the umask would remove no bit, the directory need not be asked for its access list.
         if mode & self.umask == 0 {
             return Ok(mode);
         }

@@ -102,7 +102,8 @@ impl ConnectOptions {
                 }
                 chosen.client
             }
-            // No node has answered yet, but one may be running. Wait for the first answer, and use that node's cluster.
+            // No node has answered yet, but one may be running and slow. Wait until the deadline for the first answer,
+            // and use that node's cluster.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
                 proxy::Client::with_keys(nodes, cluster, keys)?

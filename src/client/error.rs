@@ -33,8 +33,10 @@ pub enum ErrorKind {
     AlreadyExists,
     /// The file does not have the expected version.
     VersionMismatch {
-        /// The version that the file has; 0 if it does not exist. So a write that expects version 0 can get 0 here: the
-        /// file existed during the write, and was removed before its version could be read.
+        /// The version that the file has; 0 if it does not exist.
+        ///
+        /// Even a write that expects version 0 can get 0 here. Such a write fails because the file exists, and the
+        /// version is looked up afterwards. By then, the file may have been removed.
         current: u64,
     },
     /// The file changed while it was read. The bytes that were returned so far are the beginning of the older version.

@@ -93,8 +93,9 @@ impl Client {
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
         let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
 
-        // The attribute `user.keelfs.expires` is read in two forms. The query `details`, which backups use, adds the
-        // word `inside` for a temporary file. The ordinary form is only the deadline.
+        // The attribute `user.keelfs.expires` is read twice. The query `details`, which backups use, adds the word
+        // `inside` to the value for a temporary file, and so tells whether this is one. An ordinary read of the
+        // attribute gives only the deadline, as a plain number.
         let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
         let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
         let is_inside = syntax::strip_inside(expires).is_some();
@@ -102,6 +103,7 @@ impl Client {
 
         let waits_until_empty =
             file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
+        // A lock delays only the expiry of a temporary file, so the locks of other files are not read.
         let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
         let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());
         Ok(Some(Expiring {

@@ -12,7 +12,7 @@
 //!
 //! | after | what happens |
 //! |---|---|
-//! | 1/6 | the holder sends the next request |
+//! | 1/6 | the holder sends the next request; with a long lifetime earlier, after [`KEEP_ALIVE_INTERVAL`] |
 //! | 4/6 | the lock counts as lost: the holder begins to stop |
 //! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
 //!
@@ -329,16 +329,19 @@ impl LockSession {
                 Err(_) => {}
             }
         }
+        // A deadline that is at most a sixth of the lifetime away makes `Lock::is_lost` true at once.
         *self.displaced.lock() = Some(since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX));
     }
 
-    /// Create the published files that are missing, as after a restore. After a failure, the next check tries again.
+    /// Create the published files again that are missing, for example because a restore has replaced the content of
+    /// their directory. After a failure, the next check tries again.
     async fn publish_again(&self) {
         let client = &self.client;
         let published = self.published.lock().clone();
         for (path, contents) in published {
             let is_missing = client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound);
             if is_missing {
+                // Version 0 demands that the path is still free, so a file that was created meanwhile is not replaced.
                 let create = Transaction::new().if_version(&path, 0).publish(&path, contents, 0o666 & !client.umask);
                 let _ = client.commit_as(self.sender, &create).await;
             }
@@ -447,8 +450,8 @@ impl Lock {
     /// A program that ran under this lock may have timed out on a change that is still on its way. That change must not
     /// take effect under the next holder. So set a *barrier*: the leader refuses all commands that were sent before it.
     ///
-    /// If the barrier may not have been set, abandon the session instead of releasing the lock. The session then
-    /// expires, which sets a barrier too.
+    /// If the cluster does not confirm the barrier in time, abandon the session instead of releasing the lock. The
+    /// session then expires, which sets a barrier too.
     pub(crate) async fn refuse_late_changes(&self) {
         let reply = self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await;
         if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) = reply {
@@ -463,8 +466,9 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// The error of an attempt to lock. An unknown outcome or an ended session is reported as "nothing was changed": the
-/// attempt's session is closed afterwards, so it leaves no lock, and the caller can safely try again.
+/// The error of an attempt to lock. An unknown outcome or an ended session is reported as `NoMajority`, whose text is
+/// "nothing was changed": the attempt's session is closed afterwards, so it leaves no lock, and the caller can safely
+/// try again.
 fn lock_error(failure: Failure) -> Error {
     match failure {
         Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),

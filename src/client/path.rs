@@ -22,8 +22,9 @@ pub struct Spelling {
     pub is_directory: bool,
     /// Its last name is `.` or `..`.
     pub ends_with_dot: bool,
-    /// Its last name is not the file's own name, but only leads to the file, as a mount point does. `keelfs rm` and
-    /// `keelfs mv` refuse such a path.
+    /// The user has typed a local path that does not end in the name which the file has in the tree. For example, the
+    /// path ends in a mount point, or in a symbolic link with a slash after it. `keelfs rm` and `keelfs mv` refuse such
+    /// a path.
     pub is_alias: bool,
 }
 

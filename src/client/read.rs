@@ -46,7 +46,8 @@ pub struct Reader {
     first: Bytes,
     /// The offset of the next chunk.
     offset: u64,
-    /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, or the inode is not kept.
+    /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, if the inode counted as
+    /// deleted already, or if the reader comes directly from [`Client::open_inode`].
     _in_use: Option<InUse>,
 }
 
@@ -163,6 +164,8 @@ impl Reader {
 
     async fn read_next(&self) -> Result<Bytes> {
         match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
+            // `offset` is before the end of this version, so bytes must come. An empty chunk would not advance
+            // `offset`, and the caller would read forever.
             Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
             Ok(_) => Err(changed()),
             // A file of the live tree that is gone may have been replaced, so reading its path again can succeed. A

@@ -26,8 +26,8 @@ impl Client {
     /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root,
     /// with a certificate that is not scoped.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
-        let command = schedule_command(name, every, keep);
-        self.submit_snapshot_command(command)
+        let command_if_valid = schedule_command(name, every, keep);
+        self.submit_snapshot_command(command_if_valid)
             .await
             .map(drop)
             .map_err(|error| error.during("set the schedule", &quoted(name)))
@@ -35,8 +35,9 @@ impl Client {
 
     /// Remove a schedule. Its snapshots stay. Only for root, with a certificate that is not scoped.
     pub async fn remove_schedule(&self, name: &str) -> Result {
-        let command = checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Unschedule { name });
-        self.submit_snapshot_command(command)
+        let command_if_valid =
+            checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Unschedule { name });
+        self.submit_snapshot_command(command_if_valid)
             .await
             .map(drop)
             .map_err(|error| error.during("remove the schedule", &quoted(name)))
@@ -44,14 +45,14 @@ impl Client {
 
     /// All schedules, by name. Not for a certificate that is scoped to a directory.
     pub async fn schedules(&self) -> Result<Vec<Schedule>> {
-        let all = self.ask_about_snapshots(ask::snapshot_settings()).await?.schedules;
-        let shown = all.into_iter().map(|(name, schedule)| Schedule {
+        let stored = self.ask_about_snapshots(ask::snapshot_settings()).await?.schedules;
+        let schedules = stored.into_iter().map(|(name, schedule)| Schedule {
             name: text(&name).into(),
             every: Duration::from_nanos(schedule.every_ns),
             keep: schedule.keep,
             failure: schedule.failure.map(reason),
         });
-        Ok(shown.collect())
+        Ok(schedules.collect())
     }
 }
 

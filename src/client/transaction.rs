@@ -96,7 +96,7 @@ impl Transaction {
     pub(crate) async fn with_umask_of(mut self, client: &Client) -> Result<Transaction> {
         for (path, change) in &mut self.changes {
             if let Change::Write { mode, .. } = change {
-                // This only parses the path, with the usual beginning of an error.
+                // `with` is used only to parse the path, so that the error for an invalid one begins "cannot write".
                 let path = TreePath::with(path.as_path(), "write", |path| async { Ok(path) }).await?;
                 *mode = client.new_mode(&path, *mode).await?;
             }
@@ -193,6 +193,7 @@ impl Transaction {
         let change = position.checked_sub(self.checks.len()).and_then(|position| self.changes.get(position));
         match change {
             Some((from, Change::RenameTo(to))) => error.during("move", &format!("{} to {}", shown(from), shown(to))),
+            // The refusal's own text says neither which kinds of file cannot be written, nor what to do.
             Some((path, Change::Write { .. })) if error.kind() == ErrorKind::WrongKind => {
                 let why = "is a symbolic link or a special file; name a regular file; nothing was changed";
                 Error::new(ErrorKind::WrongKind, why).during("write", &shown(path))
@@ -250,8 +251,9 @@ impl Client {
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
 
-        // The proxy first stores the contents in the cluster as *pieces*, which are files without names. It then enters
-        // these in the fields `pieces` and `spares`, which are empty so far.
+        // The proxy first stores the contents in the cluster as *pieces*, which are files without names, and enters
+        // them in each `Step::Write`. It also fills `spares`, with empty pieces whose only use is to give each changed
+        // file a version of its own.
         let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
@@ -290,6 +292,7 @@ impl Client {
         })
     }
 
+    /// The directory and the name of a path. `action` is only the verb for an error, as in "cannot create /a/b".
     async fn location(&self, path: &Path, action: &str) -> Result<Location> {
         TreePath::with(path, action, |path| async move { self.locate(&path).await }).await
     }

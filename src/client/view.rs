@@ -51,17 +51,17 @@ impl Client {
         follows_links: bool,
     ) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
-            // The closure `read` is made once for each path, and must not consume these two.
+            // Each path gets an `async move` block below, which must capture references, and not the two values.
             let client = &client;
             let view = &view;
             let mut files = Vec::new();
             let mut bytes_left = WHOLE_READ_BYTES_MAX;
             for path in paths {
-                let read = |path| async move {
+                let read_file = |path| async move {
                     let path = if follows_links { client.real_path(&path).await? } else { path };
                     client.read_from_view(view, &path, bytes_left).await
                 };
-                let (metadata, contents) = TreePath::with(path, "read", read).await?;
+                let (metadata, contents) = TreePath::with(path, "read", read_file).await?;
                 bytes_left -= metadata.size();
                 files.push((metadata, contents));
             }
@@ -113,8 +113,8 @@ impl Client {
     }
 }
 
-/// The error of a call to a view. A node that no longer has the view refuses with `SessionEnded`. That becomes
-/// `Unavailable`, after which [`Client::at_one_moment`] begins again.
+/// The error of a call to a view. A node that no longer has the view refuses with `SessionEnded`. That is reported as
+/// `NoMajority`, whose kind is `Unavailable`, so that [`Client::at_one_moment`] begins again.
 pub(super) fn view_error(failure: Failure) -> Error {
     match failure {
         Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
