@@ -101,8 +101,8 @@ impl Series {
     pub fn next_archive(&self, time: SystemTime, is_full: bool) -> Archive {
         let number = self.archives.last().map_or(1, |last| last.number.saturating_add(1));
         // Some file systems allow no colons.
-        let shown = humantime::format_rfc3339_seconds(time).to_string().replace(':', "");
-        let name = format!("{number:06}-{shown}{}", if is_full { FULL } else { INCREMENT });
+        let compact_time = humantime::format_rfc3339_seconds(time).to_string().replace(':', "");
+        let name = format!("{number:06}-{compact_time}{}", if is_full { FULL } else { INCREMENT });
         Archive { path: self.directory.join(name), number, time, is_full }
     }
 }
@@ -140,7 +140,10 @@ pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
         if !is_in_series {
             return Ok(None);
         }
-        let mut series = Series::open(&path.with_file_name("."))?;
+        // Unlike `parent`, this gives a usable directory also for a bare file name.
+        let directory = path.with_file_name(".");
+        let mut series = Series::open(&directory)?;
+        // Without the later archives, the newest chain is the one that ends with this increment.
         series.archives.retain(|archive| archive.number <= increment.number);
         series
     };

@@ -76,6 +76,7 @@ impl Source {
 
     /// The ranges in which a file with holes has data. `None`: the file has no holes.
     pub(super) async fn segments(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
+        // `allocated` counts the bytes of data, without the holes.
         if file.allocated == file.size {
             return Ok(None);
         }
@@ -103,12 +104,14 @@ impl Source {
     /// The intact blocks of a damaged file on a disk. `None`: the file is not damaged, or the source is a cluster.
     pub(super) async fn intact_parts(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
         let Source::Disk { tree, .. } = self else { return Ok(None) };
+        // A read stops at the end of the file, so `length` may reach beyond that end.
         let is_intact = |offset, length: u64| tree.read(file.ino, offset, length as u32).is_ok();
         let mut intact = Vec::new();
         let mut is_damaged = false;
         // Try to read the file piece by piece, skipping its holes. `end` is where the last piece has ended.
         let mut end = 0;
         while let Some(data_offset) = self.next_data(file.ino, end).await? {
+            // Begin at the boundary of a block, so that the blocks below are aligned.
             let start = data_offset - data_offset % BLOCK_BYTES;
             end = file.size.min(start + PIECE_BYTES);
             if is_intact(start, PIECE_BYTES) {

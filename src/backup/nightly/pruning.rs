@@ -31,24 +31,25 @@ impl Plan {
     /// Find the archives to delete: those of all chains that are older than the intact chains which keep the promises.
     /// The caller has already verified the newest chain.
     pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
-        // Oldest first. `chains[..surplus]` may be deleted if the others are intact, and `chains[first_intact..]` are
-        // known to be intact.
+        // The chains are listed oldest first. `chains[..first_kept]` may be deleted if the others are intact, and
+        // `chains[first_intact..]` are known to be intact.
         let mut chains = chains_of_newest_path(series);
-        let mut surplus = self.surplus_chains(&chains);
+        let mut first_kept = self.surplus_chains(&chains);
         let mut first_intact = chains.len().saturating_sub(1);
         let mut damage = Vec::new();
 
         // Verify the chains between these two ranges, newest first. A damaged chain is dropped from the list, so older
         // chains must stay in its place. Once nothing is left to delete, further verification is needless.
-        while surplus > 0 && first_intact > surplus {
+        while first_kept > 0 && first_intact > first_kept {
             first_intact -= 1;
             if let Err(why) = check_chain(chains[first_intact], progress) {
                 damage.push(why);
+                // The intact chains move up by one, so `first_intact` is the first of them again.
                 chains.remove(first_intact);
-                surplus = self.surplus_chains(&chains);
+                first_kept = self.surplus_chains(&chains);
             }
         }
-        Pruning { surplus: chains[..surplus].concat(), damage }
+        Pruning { surplus: chains[..first_kept].concat(), damage }
     }
 
     /// How many archives these settings do not keep, if all are intact.

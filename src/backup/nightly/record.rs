@@ -58,8 +58,9 @@ impl Records {
     /// Whether the newest backup in this record's directory is too old, or has a time far in the future.
     ///
     /// Several machines may write to one shared directory. So the newest backup is sought in all records with that
-    /// directory, ignoring times far in the future. If no such backup is known, the record's own newest backup decides,
-    /// or else the time at which the machine began to use the directory.
+    /// directory, ignoring times far in the future. If that finds none, the record's own newest backup can only be far
+    /// in the future, and is reported for that. If the record has no backup at all, the age counts from when the
+    /// machine began to use the directory.
     pub fn is_overdue(&self, record: &NightlyRecord, now: SystemTime) -> bool {
         let of_directory = self.0.values().filter(|other| other.directory == record.directory);
         let newest = of_directory.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
@@ -81,6 +82,7 @@ pub async fn update(
     let mut record = old.unwrap_or_else(|| NightlyRecord::new(plan, SystemTime::now()));
     record.every_seconds = plan.every_seconds;
     change(&mut record);
+    // Serializing fails only for a path that is not UTF-8, or for a time before 1970.
     let value = serde_json::to_vec(&record).expect("the settings were text, and the times are after 1970").into();
     client.run(Command::SetXattr { ino: Ino::ROOT, name: attribute(machine), value, mode: XattrMode::Any }).await
 }
@@ -89,7 +91,7 @@ pub async fn remove(client: &Client, machine: &str) -> Result<(), Failure> {
     client.run(Command::RemoveXattr { ino: Ino::ROOT, name: attribute(machine) }).await
 }
 
-/// Set those of these extended attributes that are records on the directory `ino`.
+/// Copy the records among `xattrs` to the directory `ino`. Other extended attributes are skipped.
 pub async fn copy(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
     for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
         client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;

@@ -52,7 +52,8 @@ impl<'a> Journals<'a> {
         Journals { client, found, listed: Some(top.clone()) }
     }
 
-    /// Assume from now on that this file is at this path.
+    /// Assume from now on that this file is at this path. So later checks can take a file into account that the restore
+    /// has yet to put there.
     pub fn assume(&mut self, path: &TreePath, file: Attributes) {
         self.found.insert(path.as_bytes().into(), Some(file));
     }
@@ -63,13 +64,15 @@ impl<'a> Journals<'a> {
     /// exists, nor a database whose journal has been written after `since`.
     pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
         let Some((directory, name)) = path.split() else { return Ok(None) };
-        let databases =
+        // If the name ends like that of a journal, the rest of it would be the name of the database.
+        let database_names =
             JOURNAL_SUFFIXES.iter().chain([&INDEX_SUFFIX]).filter_map(|suffix| name.strip_suffix(suffix.as_bytes()));
-        for database in databases.map(|name| directory.join(name)) {
+        for database in database_names.map(|name| directory.join(name)) {
             if self.file(&database).await?.is_some() {
                 return Ok(Some(format!("it is a journal of the database {database}, which still exists")));
             }
         }
+        // The file may also be a database itself.
         let journal = self.journal_of(path, since).await?;
         Ok(journal.map(|journal| format!("it is a database, and its newer journal {journal} still exists")))
     }

@@ -68,9 +68,10 @@ impl<T: Clone> MemberTree<T> {
     /// All names below a directory, by their paths from there.
     pub fn below(&self, directory: &[u8]) -> impl Iterator<Item = (&[u8], &Option<T>)> {
         let prefix = prefix_of(directory);
-        // The paths with this prefix are adjacent in the map. The empty path is the top, which is not below itself.
-        let later = self.names.range(prefix.clone()..).filter(|(path, _)| !path.is_empty());
-        later.map_while(move |(path, value)| Some((path.strip_prefix(&prefix[..])?, value)))
+        // The map is sorted, so the paths with this prefix are adjacent, and end at the first path without it. If
+        // `directory` is the top, the range begins with the top's own empty path, which must be skipped.
+        let from_prefix = self.names.range(prefix.clone()..).filter(|(path, _)| !path.is_empty());
+        from_prefix.map_while(move |(path, value)| Some((path.strip_prefix(&prefix[..])?, value)))
     }
 
     /// Remove the entries of a directory that are not among `names`, with all below them.

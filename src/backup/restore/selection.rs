@@ -35,7 +35,7 @@ pub struct Selection {
     /// For each selected member that was not read yet, by its number: the paths under which it is restored.
     wanted: HashMap<u64, Vec<Vec<u8>>>,
     /// The number of the last member that was read.
-    member: u64,
+    member_number: u64,
     /// Whether that member was selected, so that its data is yielded too.
     wants_data: bool,
     /// Further names of the selected files. They are yielded as hard links, after the end of the archive.
@@ -78,8 +78,8 @@ impl Selection {
         while !self.has_ended {
             match reader.next_item()? {
                 Some(Item::Member(member, data)) => {
-                    self.member += 1;
-                    let paths = self.wanted.remove(&self.member);
+                    self.member_number += 1;
+                    let paths = self.wanted.remove(&self.member_number);
                     self.wants_data = paths.is_some();
                     if let Some(paths) = paths {
                         return Ok(Some(Item::Member(self.rename(member, paths), data)));
@@ -105,6 +105,7 @@ impl Selection {
         }
         for path in paths {
             let kind = MemberKind::Link { to: member.path.clone() };
+            // A link shares the extended attributes of its file, which `member` restores.
             self.links.push(Member { path, kind, xattrs: Vec::new(), ..member });
         }
         member

@@ -55,7 +55,8 @@ impl Observer for Unattended {
 
 /// A restore that has passed its checks, and has changed nothing yet.
 pub struct Restore {
-    /// A client of the live tree, which acts as root.
+    /// A client that acts as root, and resolves paths in the live tree. It can read the snapshot too, by inode: the
+    /// number of an inode says to which snapshot it belongs, if to any.
     live: Client,
     /// Names the source and its snapshot in messages.
     origin: String,
@@ -125,7 +126,8 @@ impl Snapshot {
         let is_return = from == to;
         let since = is_return.then_some(self.entry.index);
 
-        // If only missing names are restored, and a file has taken the place of a directory, nothing can come back.
+        // If only missing names are restored, whatever is at the target stays. If that is no directory, no names can be
+        // added below it, so even a source that is a directory needs no plan.
         let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
         let mut plan = None;
         if source.kind == FileKind::Directory && !keeps_file {
@@ -149,6 +151,7 @@ impl Snapshot {
             let of_any_age = LogIndex(0);
             journal = Journals::new(&self.client).journal_of(from, of_any_age).await.map_err(unreadable)?;
         }
+        // This lists the snapshot: `live` can read it too, because the snapshot's inodes have numbers of their own.
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
         let mut missing = None;
         if existing == Existing::Keep {
@@ -258,6 +261,7 @@ impl Restore {
     ) -> Result<u64> {
         let count = self.count();
         let restored = match self.plan.take() {
+            // Only the missing names were asked for, and none can come back.
             _ if count == 0 => Ok(()),
             Some(mut plan) => {
                 plan.is_forced = is_forced;
@@ -331,6 +335,7 @@ impl Restore {
         if self.target_equals_source().await? {
             return Ok(());
         }
+        // The restore steps below need no newer format than snapshots do, so a cluster with a snapshot knows them.
         let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
         if let Some(ino) = self.live_link(&self.source) {
@@ -344,6 +349,7 @@ impl Restore {
         let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
 
         let fill_and_rename = async {
+            // The restore steps call the hidden inode `inner`. They rename it from `name` to `to`, within `directory`.
             let inner = made.ino;
             steps.disinherit(&made).await?;
             steps.share(&self.source, inner).await?;
@@ -368,7 +374,9 @@ impl Restore {
             return Ok(false);
         }
         let detector = ChangeDetector::of(&self.live, &self.source, Some(found)).await?;
-        Ok(detector.is_unchanged(b"", &self.source, found))
+        // The detector takes paths from the top of the compared trees, and this file is the top.
+        let top_path = b"";
+        Ok(detector.is_unchanged(top_path, &self.source, found))
     }
 }
 
@@ -376,7 +384,8 @@ fn parse_path(path: &Path) -> Result<TreePath> {
     TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
 }
 
-/// Fail if the directory above the target is known to be missing.
+/// Fail if the directory above the target is known to be missing. This only gives a better message: if the lookup
+/// itself fails, that is left to the caller's lookup of the target.
 async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
     let Some((above, _)) = to.split() else { return Ok(()) };
     if let Ok(None) = live.find(&above).await {
@@ -464,8 +473,8 @@ fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error
 async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, to: &TreePath) -> Result {
     let link_target = live.ask(ask::read_link(link.ino)).await?;
     let may_lead_there = if link_target.starts_with(b"/") {
-        // An absolute link cannot be followed, because it is unknown where the tree is mounted. So such a link is
-        // accepted only at its former path.
+        // An absolute link cannot be followed, because it is unknown where the tree is mounted. At its former path, the
+        // link is only put back as it was. At any other path, assume the worst.
         from != to
     } else {
         let (directory, _) = to.parent_and_name()?;

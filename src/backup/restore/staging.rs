@@ -126,7 +126,8 @@ impl Plan {
         target: Attributes,
         is_backup: bool,
     ) -> Result<Plan, Failure> {
-        // A client with a scoped certificate sees its directory as the root, and leaves the quota of that root alone.
+        // The target keeps its quota in two cases. The archive of another program usually records no quota. And a
+        // client with a scoped certificate sees its directory as the root, and leaves the quota of that root alone.
         let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
         let old = metadata(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
@@ -207,6 +208,7 @@ impl Staging {
             made = make_hidden(&steps, &location).await;
         }
 
+        // The entry is needed for `remove_entry`. It comes from no listing, so it has no position (cookie) in one.
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
         // The restored tree must not inherit an expiry or access lists from the directory around the hidden one.
         steps.disinherit(&hidden.attributes).await.map_err(failed)?;
@@ -221,7 +223,8 @@ impl Staging {
         Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
     }
 
-    /// The inode of the hidden directory.
+    /// The inode of the hidden directory. The publishing commands call it `inner`: it is the entry `name` of their
+    /// `directory`.
     fn ino(&self) -> Ino {
         self.hidden.attributes.ino
     }
@@ -276,6 +279,7 @@ impl Staging {
             loaded = checked_load => loaded,
             () = observer.interrupted() => Err(Error::other(format!("cannot restore {}: interrupted", self.plan.path))),
         };
+        // The user cannot interrupt the publishing, whose reply tells whether the target has changed.
         let published = match loaded {
             Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
             Err(error) => Err(Unpublished::certainly(error)),
@@ -387,8 +391,12 @@ impl Staging {
         self.steps.submit(command).await
     }
 
-    /// Try to publish the tree with a merge. Returns `false` if the caller must exchange all entries instead, because
-    /// the target is empty, or because the nodes refuse the merge as too large or as unknown.
+    /// Try to publish the tree with a merge, which keeps the inodes of unchanged files. Returns `false` if the caller
+    /// must exchange all entries instead, because the target is empty and so has no files to keep, or because the nodes
+    /// refuse the merge as too large or as unknown.
+    ///
+    /// If only missing names are restored, the result is never `false`, because an exchange would remove the existing
+    /// names. The target then also keeps its quota.
     async fn try_merge(&self, new_quota: Option<Quota>) -> Result<bool, Failure> {
         let only_adds = self.only_adds();
         if self.plan.old_names.is_empty() && !only_adds {
@@ -427,7 +435,7 @@ impl Staging {
             return self.set_expiry(self.ino(), top.expiry).await;
         };
         if self.only_adds() {
-            // The target keeps all its attributes.
+            // The target keeps all its attributes, and nothing was replaced. Only the hidden directory must go.
             return self.remove_old().await;
         }
 
@@ -437,6 +445,7 @@ impl Staging {
             () = self.remove_old() => {}
             () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
         }
+        // In an exchange, the parent of the hidden directory is the target itself.
         self.set_parent_mtime(top.mtime).await;
 
         // The root cannot expire.
