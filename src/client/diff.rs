@@ -64,7 +64,7 @@ impl Client {
     /// Compare what is at and below `old` with what is at and below `new`. Returns the names, in both trees, of all
     /// inodes that differ.
     pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
-        // A page begins at an inode, after a number of its names that earlier pages have listed.
+        // The start of a page is given by an inode, and by how many names of that inode earlier pages have listed.
         const FIRST_PAGE: (Ino, u32) = (Ino(0), 0);
         let mut names = Vec::new();
         let mut next = Some(FIRST_PAGE);
@@ -85,7 +85,8 @@ struct Pair {
 
 /// Turn the names of both trees into differences, sorted by path.
 fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
-    // Five passes each take pairs out of `names`. A name joins at most one pair, so the closest match comes first.
+    // Five passes each take pairs out of `names`. A name joins at most one pair, so the order of the passes matters:
+    // they go from the closest match to the loosest.
 
     // The inode has the same name in the same directory. Its path may differ, if a directory above it has moved.
     let same_entry = take_pairs(&mut names, |name| (name.ino, name.parent, last_name(&name.path)));
@@ -95,8 +96,8 @@ fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
     let moved = take_pairs(&mut names, |name| name.ino);
     // Editors and restores put a new inode in place of the old one. If both are of one kind, they count as the same
     // file: under the same name in the same directory, or else at the same path.
-    let replaced_in_entry = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind as u8));
-    let replaced_at_path = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
+    let replaced_in_entry = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind));
+    let replaced_at_path = take_pairs(&mut names, |name| (name.path.clone(), name.kind));
 
     let path = |name: &DifferingName| PathBuf::from(OsStr::from_bytes(&name.path));
     let difference = |name: &DifferingName, kind| Difference { path: path(name), kind, file: name.kind };

@@ -33,8 +33,8 @@ enum Destination {
 }
 
 impl Client {
-    /// Follow all links in a path, if that leads to a file of the tree. Otherwise follow only the links in its
-    /// directories, so that the result names a dangling or outward link at the end itself.
+    /// Follow all links in a path, if that leads to a file of the tree. Otherwise follow only the links before the last
+    /// name. So if the last name is a link that dangles or leads out of the tree, the result is the path of that link.
     pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -62,8 +62,10 @@ impl Client {
         // Most paths have no links, which one query shows.
         match self.resolve(path).await {
             Ok(found) if found.kind == FileKind::Symlink => {}
-            // A node treats a link like any other file, so this refusal may mean that a directory is a link.
+            // A node follows no links, so it also gives this refusal if a name before the last one is a link.
             Err(Failure::Refused(Refusal::NotDirectory)) => {}
+            // The node has met no link, up to the end of the path or up to a name that it has refused, such as a
+            // missing one.
             Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
             Err(failure) => return Err(failure.into()),
         }

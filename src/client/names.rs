@@ -46,6 +46,7 @@ impl Client {
 
     /// Create a directory, with mode 755, or as the default access list of its parent says.
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result {
+        // Without a default access list, the client's umask, 022, reduces this mode to 755.
         TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, 0o777).await }).await
     }
 
@@ -112,6 +113,7 @@ impl Client {
         let to = self.locate(path).await?;
         let parent = to.parent;
         let node = NewNode::Symlink { target };
+        // A symbolic link has no permissions of its own, so the mode and the umask do not matter.
         let make = |name| Command::Make { parent, name, node: node.clone(), mode: 0, umask: 0 };
         match self.run(make(to.name.clone())).await {
             Err(Failure::Refused(Refusal::NameTaken)) => {}

@@ -4,6 +4,8 @@
 //! `keelfs recover` makes a new cluster from a surviving node, and nodes of the former cluster may come back at their
 //! addresses. So the client asks all nodes, and uses the cluster that has replaced the others. Unrelated clusters are
 //! an error.
+//!
+//! [`Client`] in this file is the proxy's client, which talks to the nodes, and not the library's client by path.
 
 use super::error::{Error, ErrorKind, Result};
 use crate::net::{Keys, NetError, lineage};
@@ -37,8 +39,8 @@ pub struct Chosen {
 /// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: no node has
 /// answered, but one may be running and slow.
 ///
-/// Fails before the deadline if waiting does not help: if a node refuses this client, if none is running, or if they
-/// belong to unrelated clusters.
+/// Fails before the deadline if waiting does not help: if the nodes belong to unrelated clusters, if none is running,
+/// or if all running nodes refuse this client.
 pub async fn choose_cluster(
     any: &Client,
     nodes: &[SocketAddr],
@@ -54,6 +56,7 @@ pub async fn choose_cluster(
             let client = Client::with_keys(usable, cluster, keys.cloned())?;
             return Ok(Some(Chosen { cluster, client, warning }));
         }
+        // A silent node may still accept this client, even if another node has refused it.
         if probe.has_silent {
             return Ok(None);
         }

@@ -1,7 +1,7 @@
 //! Removes files and directories.
 //!
 //! No command removes a whole tree. So [`remove_entry`] lists a page of a directory, removes those entries, many at a
-//! time, and then tries the directory again. That is repeated until the directory is empty, and can be removed itself.
+//! time, and then lists the directory again. That is repeated until the directory is empty, and can be removed itself.
 
 use super::calls::{Client, Pages};
 use super::error::Result;
@@ -123,6 +123,7 @@ async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<Direct
         return ignore_missing(client.run(command).await).map(|()| Vec::new());
     }
     loop {
+        // Always list from the start, because the entries of earlier pages have been removed.
         match client.next_page(&mut Pages::of(removal.ino)).await {
             Ok(Some(entries)) => return Ok(entries),
             // The directory is empty, or already deleted.

@@ -36,8 +36,8 @@ pub struct Snapshot {
     pub(crate) client: Client,
 }
 
-/// The space that a snapshot takes: for what it has, and neither a newer snapshot nor the live tree has. Older
-/// snapshots may share these data, so deleting the snapshot may free less.
+/// The space that a snapshot takes. It counts the snapshot's data that neither a newer snapshot nor the live tree has.
+/// Older snapshots may share these data, so deleting the snapshot may free less.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SnapshotUsage {
@@ -174,7 +174,10 @@ impl Client {
 
     /// All snapshots, oldest first. A certificate that is scoped to a directory gets those which have that directory.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
-        let entries = self.ask_about_snapshots(ask::snapshots(Ino::ROOT, Ino::ROOT)).await?;
+        // Ask for the snapshots that contain this client's root. The query can also demand that a directory lies within
+        // another one, which is always true if both are the same.
+        let (directory, within) = (Ino::ROOT, Ino::ROOT);
+        let entries = self.ask_about_snapshots(ask::snapshots(directory, within)).await?;
         let open = |entry: SnapshotEntry| {
             let mut client = self.clone();
             client.root = entry.directory.ino;
@@ -247,14 +250,15 @@ impl Client {
             }
         }
         match self.resolve(&real).await {
+            // This tree lacks the path, or the tree is a snapshot that has just been deleted.
             Err(Failure::Refused(_)) => Ok(None),
             found => Ok(Some(Metadata(found?))),
         }
     }
 
-    /// `.snapshots` is not stored, but shown by the mounts. A call such as `chmod` can make a stored directory of that
-    /// name, which then hides the snapshots. If that has happened, this returns a description of the problem, and
-    /// advice.
+    /// The mounts show the snapshots under the name `.snapshots`, which is not stored in the tree. A call such as
+    /// `chmod` on that name can turn it into an empty stored directory, which then hides the snapshots. If that has
+    /// happened, this returns a description of the problem, and advice.
     pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
@@ -296,7 +300,10 @@ impl Client {
         };
         let error = Error::from(Failure::from(refusal.clone()));
         Err(match refusal {
-            Refusal::NoSuchName => unknown_name(if is_schedule { "schedule" } else { "list" }),
+            Refusal::NoSuchName => {
+                let listing_subcommand = if is_schedule { "schedule" } else { "list" };
+                unknown_name(listing_subcommand)
+            }
             Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
             Refusal::NotPermitted => error.and("only root may do this, with a certificate that is not scoped"),
             Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
@@ -368,15 +375,16 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
             continue;
         };
 
-        // If the version is unchanged, replace the last item by one with this tree added, and with this tree's
-        // metadata.
+        // If the previous tree has the same version, this tree continues its run. The run's item is then taken off the
+        // list, and put back with this tree's snapshot added, and with this tree's metadata.
         let version = Some(metadata.version());
-        let continued = if version == previous_version { versions.pop() } else { None };
-        let mut with_version = continued.map(|continued| continued.snapshots).unwrap_or_default();
-        let snapshot = snapshots.get(position);
-        with_version.extend(snapshot.cloned());
+        let continued_run = if version == previous_version { versions.pop() } else { None };
+        let mut snapshots_of_run = continued_run.map(|run| run.snapshots).unwrap_or_default();
         let is_live_tree = position == snapshots.len();
-        versions.push(FileVersion { metadata, snapshots: with_version, is_current: is_live_tree });
+        if !is_live_tree {
+            snapshots_of_run.extend(snapshots.get(position).cloned());
+        }
+        versions.push(FileVersion { metadata, snapshots: snapshots_of_run, is_current: is_live_tree });
         previous_version = version;
     }
     versions

@@ -33,7 +33,7 @@ impl Client {
         });
         let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
 
-        // If all nodes are new, the cluster has only not raised its format yet.
+        // If all nodes run a new release, the feature is missing only because the cluster has yet to raise its format.
         if old.is_empty() {
             error.and("the cluster is completing its upgrade: try again in a few seconds")
         } else {

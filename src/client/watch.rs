@@ -79,8 +79,8 @@ impl WatchOptions {
         WatchOptions { start: Start::Since(index) }
     }
 
-    /// Begin with an [`EventKind::Create`] for all that exists now. These events may take 1 GiB. This replaces
-    /// [`WatchOptions::since`].
+    /// Begin with an [`EventKind::Create`] for all that exists now. If these events would take more than 1 GiB of
+    /// memory, [`Client::watch`] fails. This replaces [`WatchOptions::since`].
     pub fn initial(self) -> WatchOptions {
         WatchOptions { start: Start::Initial }
     }
@@ -189,13 +189,13 @@ impl Client {
             let mut pages = Pages::of(found.ino);
             while let Some(page) = self.next_page(&mut pages).await.map_err(view_error)? {
                 for entry in page {
-                    let below = path.join(entry.name.as_bytes());
-                    memory_bytes += below.as_bytes().len() + INITIAL_EVENT_BYTES;
+                    let entry_path = path.join(entry.name.as_bytes());
+                    memory_bytes += entry_path.as_bytes().len() + INITIAL_EVENT_BYTES;
                     if memory_bytes > INITIAL_EVENTS_BYTES_MAX {
                         let why = "its listing takes more than 1 GiB; watch the directories in it one by one";
                         return Err(Error::new(ErrorKind::InvalidInput, why));
                     }
-                    stack.push((below, entry.attributes));
+                    stack.push((entry_path, entry.attributes));
                 }
             }
             // Sort this directory's entries in reverse, because the stack returns its last item first.
@@ -238,6 +238,7 @@ impl Watcher {
 
     /// Convert an event from a node. Its paths are relative to the watched path, so that path is put in front of them.
     fn convert(&self, event: fs::Event) -> Event {
+        // A relative path begins with a slash, or is empty for the watched path itself.
         let whole = |relative: &[u8]| match [&self.top, relative].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),

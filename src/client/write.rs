@@ -153,8 +153,8 @@ impl Client {
     }
 
     /// Write a content of at most [`PUT_BYTES_MAX`] bytes. Unlike [`Client::write`], this does not copy it in memory.
-    pub(crate) async fn write_small(&self, path: &TreePath, first: Bytes, options: WriteOptions) -> Result<Metadata> {
-        self.put(path, NewContent::Read { first, rest: &mut tokio::io::empty() }, options).await
+    pub(crate) async fn write_small(&self, path: &TreePath, content: Bytes, options: WriteOptions) -> Result<Metadata> {
+        self.put(path, NewContent::Read { first: content, rest: &mut tokio::io::empty() }, options).await
     }
 
     /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, both files share their
@@ -222,7 +222,8 @@ impl Client {
 
         match written {
             // Version 0 demands that the file does not exist. The refusal says only that it does, but the caller is
-            // promised the current version. Look it up; it is 0 if the file has been removed since.
+            // promised the current version. Look it up; it is 0 if the file has been removed since. Only a write
+            // through a hidden file gets here, because `put_at_once` looks up the version itself.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && options.version == Some(0) => {
                 let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
                 Err(Failure::from(Refusal::VersionMismatch { current }).into())
@@ -257,8 +258,8 @@ impl Client {
         let WriteTarget { location, expected, expiry, mode } = to;
 
         // If many tasks swap one file, all but one must fail. So a write that expects an existing version waits for
-        // this client's earlier writes to the file. If there was one, a query may show the failure without a log entry.
-        // `_turn` keeps later writes waiting until this function returns.
+        // this client's earlier writes to the file. If it `has_followed` such a write, the version may be outdated,
+        // which a query can show without a log entry. `_turn` keeps later writes waiting until this function returns.
         let mut _turn = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected {
             let turn = self.queues.wait_for_turn(&location).await;
@@ -325,7 +326,8 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
         name: name.clone(),
         expected: Expected::Version(LogIndex(0)),
         expiry: ExpiryChange::After { ns: UNFINISHED_NS },
-        // Until the hidden file has the permissions of the replaced file, only its owner may read it.
+        // The upload must not show the content to users who may not read the target. So if the target exists, only the
+        // hidden file's owner gets access. Otherwise the hidden file has the mode that the target will have.
         mode: old.as_ref().map_or(to.mode, |file| file.mode & OWNERS_BITS),
         length: 0,
     };
@@ -334,7 +336,8 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
 
     let result = fill_and_put(client, &hidden, source, to, old).await;
     if result.is_err() {
-        // Report the first failure. If the hidden file cannot be removed now, it usually expires.
+        // Report the first failure. If the hidden file cannot be removed now, it expires, unless `rename` has already
+        // cleared its expiry.
         let _ = client.run(Command::Unlink { parent, name: hidden.location.name, expected: Some(ino) }).await;
     }
     result
@@ -461,8 +464,8 @@ async fn rename(
     to: &WriteTarget,
     seen: Option<Attributes>,
 ) -> Result<Attributes, Failure> {
-    // If the target is new and the caller has set no expiry, it gets the default expiry of its directory, as with
-    // `Put`.
+    // `Clear` means that the caller has set no expiry. A new target then gets the default expiry of its directory, as
+    // with `Put`.
     let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
     let attribute = Bytes::from_static(b"user.keelfs.default-ttl");
     let default_ttl = if inherits { client.xattr(hidden.location.parent, attribute).await? } else { None };
@@ -532,6 +535,7 @@ fn mode_after_write(mode: u32) -> u32 {
 /// Make the extended attributes of `ino` the same as those of `from`, except the access list and the capabilities.
 async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure> {
     let names = plain_xattrs(client, from).await?;
+    // An earlier attempt of `replace_by_rename` may have copied attributes that the target no longer has.
     for name in plain_xattrs(client, ino).await?.into_iter().filter(|name| !names.contains(name)) {
         client.run(Command::RemoveXattr { ino, name }).await?;
     }
