@@ -137,8 +137,8 @@ impl Walk<'_, '_> {
             // Descend into the next subdirectory of the current page.
             if let Some(entry) = directory.subdirectories.next() {
                 let path = join(&directory.path, &entry);
-                let below = self.open_directory(entry.attributes, path, directory.saves_all).await?;
-                stack.push(below);
+                let subdirectory = self.open_directory(entry.attributes, path, directory.saves_all).await?;
+                stack.push(subdirectory);
                 continue;
             }
 
@@ -276,7 +276,8 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Write the intact parts of a file, with holes between them, under a name that ends with [`DAMAGED_SUFFIX`].
+    /// Report a file as damaged, and write its intact parts, with holes between them, under a name that ends with
+    /// [`DAMAGED_SUFFIX`]. If no part is intact, or that name would be too long, the file is only reported.
     async fn write_damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, intact: &[Segment]) -> Result<(), Error> {
         let DirectoryEntry { name, attributes, .. } = &found.entry;
         self.omitted.damaged.push(self.top.join(&path));
@@ -295,6 +296,7 @@ impl Walk<'_, '_> {
     /// Read the data of a file in pieces, several at a time, and write the pieces in order.
     async fn write_content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
         let source = self.source;
+        // The archive stores the ranges of data extended to whole tar blocks, and leaves out the holes between them.
         let ranges = content.blocks().into_iter().flat_map(split_into_pieces);
         let read = |Segment { offset, length }| {
             let source = source.clone();
@@ -311,6 +313,9 @@ impl Walk<'_, '_> {
 
     /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
     /// archive already has the file under another name.
+    ///
+    /// In the second case, an unchanged file was written below a moved directory. A restore creates a new inode for it,
+    /// so the file's other names must be written too, as links to that inode.
     fn is_included(&self, file: &Attributes) -> bool {
         self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
     }
@@ -367,10 +372,11 @@ async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<Prefetched,
         _ => Bytes::new(),
     };
     let intact_parts = if kind == FileKind::File { source.intact_parts(&entry.attributes).await? } else { None };
+    let has_holes = allocated != size;
     let content = match kind {
         _ if intact_parts.is_some() => None,
         FileKind::File if size == 0 => Some(Bytes::new()),
-        FileKind::File if size <= SMALL_BYTES && allocated == size => Some(source.bytes(ino, 0, size as u32).await?),
+        FileKind::File if size <= SMALL_BYTES && !has_holes => Some(source.bytes(ino, 0, size as u32).await?),
         _ => None,
     };
     let details = source.ask(ask::details(ino)).await?;

@@ -51,14 +51,16 @@ impl Plan {
     /// the newest chain cannot be continued, for the reason given, so a new chain must begin early.
     pub fn base(&self, series: &Series, subject: &Subject, progress: Progress) -> Result<Option<PathBuf>, String> {
         let Some(chain @ [.., last]) = series.chains().pop() else { return Ok(None) };
-        let has_all_increments = chain.len() > self.increments as usize;
+        let increments_in_chain = chain.len() - 1; // The first archive is the full backup.
+        let has_all_increments = increments_in_chain >= self.increments as usize;
         if has_all_increments {
             return Ok(None);
         }
 
         let shown = last.path.display();
         let start = start_of(&last.path).map_err(|why| format!("cannot verify {shown}: {why}"))?;
-        // `keelfs recover` gives a cluster a new id. The archives of an unrelated cluster are left to `check_cluster`.
+        // The run has already called `check_cluster`, which refuses the archives of an unrelated cluster. So another id
+        // means that `keelfs recover` has given the cluster a new id since the archive was made.
         if start.cluster != subject.cluster {
             return Err(format!("{shown} was made before `keelfs recover`"));
         }

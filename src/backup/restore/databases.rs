@@ -49,7 +49,8 @@ pub struct Databases {
 }
 
 impl Databases {
-    /// Find the databases in and above the target. This lists all directories below the target.
+    /// Find the databases in and above the target. This lists all directories below the target. If the target does not
+    /// exist, the restore replaces nothing, and the result is empty.
     pub async fn at(client: &Client, target: &TreePath) -> Result<Databases> {
         let mut databases = Databases::default();
         let failed = |failure| Error::call("look for databases in", target, &failure);
@@ -80,7 +81,7 @@ impl Databases {
     }
 
     /// Examine each directory above the target, because the target may be a part of a database. These directories are
-    /// not listed: only the names that would show a database are looked up.
+    /// not listed. Instead, the names that show a running server are looked up: [`LOCK_FILES`] and [`PID_FILE`].
     async fn look_above(&mut self, client: &Client, target: &TreePath) -> Result<(), Failure> {
         if SETTINGS_ENDINGS.iter().any(|ending| target.as_bytes().ends_with(ending.as_bytes())) {
             return Ok(());
@@ -138,8 +139,10 @@ impl Databases {
 
         let pid_file = entries.get(PID_FILE.as_bytes());
         // A pid file shows a running server only if a server has created it. An earlier restore may have created it
-        // instead, and has then given it a modification time before its time of birth.
-        if pid_file.is_some_and(|file| file.mtime >= file.btime) {
+        // instead, and has then given it a modification time before its time of birth. Such a file shows that the
+        // directory is that of a database, but not whether the database runs.
+        let is_pid_file_of_server = pid_file.is_some_and(|file| file.mtime >= file.btime);
+        if is_pid_file_of_server {
             self.running
                 .push(format!("PostgreSQL has not shut down, as {} shows", directory.join(PID_FILE.as_bytes())));
         } else if pid_file.is_some() || UNLOCKED_NAMES.iter().any(|name| entries.contains_key(name.as_bytes())) {

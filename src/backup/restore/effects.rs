@@ -55,6 +55,7 @@ impl ChangeDetector {
         let mut detector = ChangeDetector::default();
         let Some(live) = live else { return Ok(detector) };
         for name in client.differing(old.ino, live.ino).await? {
+            // The node's paths have a slash before each name, so only the empty path of the top has none to strip.
             let path = name.path.strip_prefix(b"/").unwrap_or_default();
             let fingerprints =
                 if name.is_new { &mut detector.live_fingerprints } else { &mut detector.old_fingerprints };
@@ -84,7 +85,8 @@ pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<At
         if found.kind == FileKind::Directory {
             let is_live = found.ino.snapshot().is_none();
             match client.entries(found.ino, usize::MAX).await {
-                // A program has deleted the directory since its parent was listed.
+                // A program has deleted the directory since its parent was listed. In a snapshot, this refusal means
+                // that the whole snapshot was deleted, which is an error.
                 Err(Failure::Refused(Refusal::NoSuchInode)) if is_live => continue,
                 entries => unvisited.extend(entries?.iter().map(|entry| (join(&path, entry), entry.attributes))),
             }

@@ -60,6 +60,8 @@ impl Missing {
                 continue;
             }
             let full_path = top.join(path);
+            // A name of any kind may belong to the journal of a database that is a directory, as PostgreSQL's is. Only
+            // a regular file can also be a database in one file, or the journal of such a database.
             let mut conflict = journals.conflict_of_directory(&full_path, JournalNames::All).await?;
             if conflict.is_none() && source.kind == FileKind::File {
                 conflict = journals.conflict_of_file(&full_path, saved_at).await?;
@@ -76,12 +78,14 @@ impl Missing {
         }
 
         // Compare the live names with the snapshot. If a live file is unchanged, and its source has further names, the
-        // missing ones among these become links to the live file. Any new or changed file makes the result mixed.
+        // missing ones among these become links to the live file. That holds only at the former path, because elsewhere
+        // an equal file is merely a copy. Any new or changed file makes the result mixed.
+        let is_at_former_path = since.is_some();
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(client, old_top, live_top.as_ref()).await?;
         for (path, found) in &live {
             match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
-                Some(source) if has_links(source) && since.is_some() => {
+                Some(source) if has_links(source) && is_at_former_path => {
                     missing.links.insert(source.ino, found.ino);
                 }
                 Some(_) => {}
@@ -149,7 +153,8 @@ impl Missing {
         if newer.is_empty() {
             return Ok(());
         }
-        // A link to a newer file is mixed with any other name that comes back.
+        // A name that is linked to a newer file has new content. So if any other name comes back too, the result counts
+        // as a mix of old and new files.
         self.is_mixed |= self.restored.len() > 1;
 
         let mut copies = Vec::new();
@@ -196,6 +201,7 @@ impl Missing {
     }
 }
 
+/// Whether an addition does not fit into a limit. Adding nothing always fits, even if the limit is already exceeded.
 fn exceeds(limit: Option<u64>, used: u64, added: u64) -> bool {
     added > 0 && limit.is_some_and(|limit| used + added > limit)
 }

@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::Xxh3;
 /// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
 #[derive(Default)]
 pub struct Preview {
-    /// The restored tree so far. A path has `None` if it is a directory that has members below it, but no member of its
-    /// own.
+    /// The restored tree so far. Its map `names` has an `Option<HashedMember>` for each path, which is `None` for a
+    /// directory that has members below it, but no member of its own.
     tree: MemberTree<HashedMember>,
     open: Option<OpenFile>,
 }
@@ -144,6 +144,8 @@ impl HashedMember {
             }
             MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
             MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
+            // A directory and a FIFO have nothing more to compare. A `Link` does not occur, because the tree stores the
+            // member of the linked file in its place.
             MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
         })
     }
@@ -168,6 +170,7 @@ async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Resul
     Ok(Some(hash.digest128()))
 }
 
+/// The kind of inode that a member becomes. The tree holds no `Link`, so the answer for that kind does not matter.
 fn kind_of(kind: &MemberKind) -> FileKind {
     match kind {
         MemberKind::File(_) | MemberKind::Link { .. } => FileKind::File,

@@ -2,8 +2,8 @@
 //!
 //! A restore builds its tree in a hidden directory, and then replaces the old tree in one step. So both trees exist for
 //! a while, and with ordinary commands, a directory that fills more than half of its quota could not be restored. A
-//! restore therefore uses its own commands, the [`RestoreStep`]s, of which only the last one is checked against quotas.
-//! If some nodes run a release without these commands, the ordinary ones are sent instead.
+//! restore therefore uses its own commands, the [`RestoreStep`]s. Quotas can refuse only the step that makes the tree
+//! visible. If some nodes run a release without these commands, the ordinary ones are sent instead.
 //!
 //! A backup stores the expiry and the quota of an inode among its extended attributes, as `user.keelfs.expires` and
 //! `user.keelfs.quota`.
@@ -50,7 +50,8 @@ impl StepSender {
             return self.client.execute(Command::Restore(step), data).await;
         }
 
-        // The ordinary commands cannot set the owner and the times, so a second command sets all attributes.
+        // The ordinary commands cannot set the owner and the times. So the first command creates the inode without any
+        // permissions, and a second command sets all attributes, including the mode.
         let command = if node == NewNode::File {
             let only_if_missing = Expected::Version(LogIndex(0));
             Command::Put { parent, name, expected: only_if_missing, expiry: ExpiryChange::Keep, mode: 0, length }
@@ -97,6 +98,8 @@ impl StepSender {
 
     /// Let the file `to` share the data of the file `from` in a snapshot, without copying the bytes. One command may
     /// cover only a part of the file, so it is repeated. A file that consists only of holes needs no command.
+    ///
+    /// This needs no fallback to ordinary commands, because a cluster that has snapshots knows [`Command::Restore`].
     pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
         let mut offset = 0;
         while from.allocated > 0 && offset < from.size {
@@ -132,9 +135,11 @@ impl StepSender {
     pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
         for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
             let command = match AclKind::named(name) {
+                // Setting an access list would otherwise clear the setgid bit of the restored mode.
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => {
-                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind.
+                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. Only
+                    // the command for `user.keelfs.cas` has a body, and no inode stores that attribute.
                     let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
                     command
                 }

@@ -45,10 +45,8 @@ struct Task {
 /// would grow with the square of a tree's depth.
 pub fn shortened(path: &[u8]) -> Vec<u8> {
     const SHOWN_BYTES_MAX: usize = 300;
-    match path.len().checked_sub(SHOWN_BYTES_MAX) {
-        Some(start @ 1..) => [b"...", &path[start..]].concat(),
-        _ => path.into(),
-    }
+    let cut_bytes = path.len().saturating_sub(SHOWN_BYTES_MAX);
+    if cut_bytes == 0 { path.into() } else { [b"...", &path[cut_bytes..]].concat() }
 }
 
 impl Failed {
@@ -80,7 +78,8 @@ impl Tasks {
         bytes: usize,
         task: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Result<u64, Failed> {
-        // Collect the tasks that have ended, and wait for further ones while there is no space.
+        // Collect the tasks that have ended, and wait for further ones while there is no space. A task that alone
+        // exceeds `BYTES_MAX` starts when no other task is left.
         while let Some(oldest) = self.running.front() {
             let is_full = self.running.len() >= TASKS_MAX || self.bytes + bytes > BYTES_MAX;
             if !oldest.handle.is_finished() && !is_full {

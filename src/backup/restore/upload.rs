@@ -207,7 +207,8 @@ impl Upload {
         self.make_file(member, node, data).await
     }
 
-    /// Add a copy of the inode `source` of a snapshot. The copy shares the data of the source. Snapshots leave out the
+    /// Add a copy of the inode `source` of a snapshot. The copy shares the data of the source. Unlike a write, sharing
+    /// keeps the modification time, so the copy gets its times at its creation, despite rule 2. Snapshots leave out the
     /// files that expire, so a copied file needs no deadline.
     pub async fn share(
         &mut self,
@@ -281,7 +282,9 @@ impl Upload {
     }
 
     /// Take the quota and the expiry out of the attributes that the hidden directory gets, and return them for the
-    /// target. The time is returned too.
+    /// target. On the hidden directory, the expiry could take effect before the tree is visible.
+    ///
+    /// The modification time is returned too, because removing the hidden directory from the target changes that time.
     fn take_top(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
@@ -307,8 +310,9 @@ impl Upload {
             let mut ephemeral_names = Vec::new();
             for (name, child) in &directory.entries {
                 match *child {
-                    Child::Directory(below) => unvisited.push(below),
+                    Child::Directory(subdirectory) => unvisited.push(subdirectory),
                     Child::File(file) => {
+                        // `end_archive` has waited for all tasks on files, so `file.ino` is set.
                         let file = &self.files[file];
                         if file.expiry == EPHEMERAL {
                             ephemeral_names.extend(Name::new(name).ok());
@@ -411,6 +415,7 @@ impl Upload {
         if self.find(path) == Some(Child::File(file)) {
             return Ok(());
         }
+        // The link would replace a directory that contains the file, and so delete the file before it is linked.
         let is_file_below_link = to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/"));
         if is_file_below_link {
             return Err(Failed::because(path, "it is a link to a file in the directory that it replaces"));
@@ -461,14 +466,15 @@ impl Upload {
             end += slash + name.len();
             let may_replace_file = if_file == IfFile::Replace && end == path.len();
             at = match self.directories[at].entries.get(name) {
-                Some(Child::Directory(below)) => *below,
+                Some(Child::Directory(subdirectory)) => *subdirectory,
                 Some(Child::File(_)) if !may_replace_file => {
                     return Err(Failed::because(
                         &path[..end],
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
-                // One member may cause only a limited depth of missing directories to be created.
+                // The directory must be created, and so must all directories in the rest of the path, `path[end..]`.
+                // That rest is limited, so that a single member cannot create any number of directories.
                 _ if path.len() - end > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
@@ -498,6 +504,7 @@ impl Upload {
     /// Enter a child into its parent in memory, under the last name of this path. The caller's task creates the name.
     async fn enter(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        // The name is invalid if the path is empty, which means that a file is to be the top of the tree.
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
@@ -570,6 +577,7 @@ enum IfFile {
 /// Remove the directory `ino` with its content.
 async fn remove_directory(client: &Client, parent: &Created, name: &Name, ino: &Created) -> Result<(), Failure> {
     let attributes = client.ask(ask::attributes(*ino.wait().await)).await?;
+    // The cookie is a position in a listing, which the removal does not use.
     let entry = DirectoryEntry { name: name.clone(), cookie: 0, attributes };
     remove_entry(client, *parent.wait().await, &entry).await
 }
