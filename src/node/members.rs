@@ -32,8 +32,9 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of one proposal to register a start.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the leader records how far the logs reach. So the record misses a copy of a data directory that is less
-/// than this out of date. Only the node that led when the copy was made can recognise such a copy.
+/// How often the leader records how far the logs reach. A copy of a data directory may lack only entries that are newer
+/// than the last record. The records do not reveal that such a copy is stale. Only the node that led when the copy was
+/// made can reveal it, because a leader knows at once which entries each node has acknowledged.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// The time limit of one proposal to record how far the logs reach.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,8 +47,8 @@ pub async fn register_start(server: Server, replica: Replica, stop: Cancellation
     let node = replica.id();
     let start = replica.node_start();
     loop {
-        // If this node was removed, or a copy of it has started elsewhere, this rejects the process, and
-        // `keep_identity` ends it.
+        // If this node was removed, or a copy of it has started elsewhere, `examine_itself` marks this process as
+        // rejected. `keep_identity` waits for such a rejection, and ends the process.
         replica.examine_itself();
         let is_registered = replica.state().node_start(node) == Some(&start);
         if !is_registered {
@@ -71,6 +72,7 @@ pub(super) async fn keep_identity(
     fatal: Fatal,
     stop: CancellationToken,
 ) {
+    // Here and below, `compute` wraps calls that write to the disk, so that the node's other tasks continue meanwhile.
     tokio::select! {
         never = maintain_directory(&replica, &mut directory) => match never {},
         rejection = replica.admission().rejected() => compute(|| handle_rejection(rejection, directory, &fatal)),
@@ -103,8 +105,11 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
     }
 }
 
-/// Write the members to the data directory. `record_members` leaves this node's own address alone, so a change of that
-/// address since `last_members` is written separately.
+/// Write the members to the data directory. `last_members` is the membership that this task saw before, if any.
+///
+/// The founding members may know each other by different addresses, so `record_members` never overwrites this node's
+/// own address with the one in the membership. But if that address in the membership has changed since `last_members`,
+/// the node was moved, and `record_move` writes the new address.
 fn record_membership(
     directory: &mut DataDirectory,
     last_members: &BTreeMap<NodeId, NodeAddress>,
@@ -193,7 +198,8 @@ impl LogEndRecorder {
         let applied = replica.state().applied();
         let command = Command::Node(NodeCommand::Holds(log_ends));
         let proposed = replica.propose(Request::sessionless(command), Bytes::new());
-        if let Ok(Ok(_)) = timeout(RECORD_TIMEOUT, proposed).await {
+        let is_recorded = timeout(RECORD_TIMEOUT, proposed).await.is_ok_and(|outcome| outcome.is_ok());
+        if is_recorded {
             self.last_record = LogIndex(applied.0.saturating_add(1));
         }
     }

@@ -192,8 +192,17 @@ impl Claim {
 
     /// Start the node. It serves on return.
     pub async fn start(self) -> Result<Node, ExitError> {
-        let Claim { mut directory, options, lock, address, listener, cs733, metrics: http, rewriting, stop_front_ends } =
-            self;
+        let Claim {
+            mut directory,
+            options,
+            lock,
+            address,
+            listener,
+            cs733,
+            metrics: http_server,
+            rewriting,
+            stop_front_ends,
+        } = self;
         diverged::check(&directory.path)?;
         let incarnation = directory.count_start()?;
         let crashes = Crashes::mark_start(&directory.path);
@@ -206,6 +215,7 @@ impl Claim {
         let (log, own) = open_log_of_start(&directory, options.keys.clone(), incarnation).await?;
         let fatal = Fatal::new();
         fatal.watch_log(&log);
+        // A log whose entries were all purged does not count as empty.
         let is_log_empty = log.state().last.is_none() && log.state().last_purged.is_none();
         let check_storage = {
             let directory = directory.clone();
@@ -248,7 +258,7 @@ impl Claim {
         };
 
         node.start_listener(listener, address, ledger, &options);
-        node.start_monitor(metrics, http);
+        node.start_monitor(metrics, http_server);
         node.start_rewriter(rewriting);
         if let Err(error) = node.bring_up(&mut directory, is_log_empty, cs733).await {
             node.stop().await;
@@ -279,8 +289,8 @@ impl Node {
         if let Some(ledger) = ledger {
             self.spawn_essential("the ledger task", stop, ledger.run(self.replica.clone(), stop.clone()));
         }
-        // The cluster may change the node's address. Follow such a change, unless the operator has said where to
-        // listen.
+        // The cluster may change the node's address. The node then listens at the new address too, unless the operator
+        // has said where to listen.
         if options.listen.is_none() {
             let new_addresses = moved::AddressWatcher {
                 replica: self.replica.clone(),
@@ -304,9 +314,9 @@ impl Node {
             bootstrap(directory, &self.replica, &self.own, is_log_empty).await?;
         }
         let replica = &self.replica;
-        let upkeep =
+        let keeping =
             members::keep_identity(replica.clone(), directory.clone(), self.fatal.clone(), self.stop_listener.clone());
-        self.spawn_essential("the data directory task", &self.stop_listener, upkeep);
+        self.spawn_essential("the data directory task", &self.stop_listener, keeping);
 
         let stop = &self.stop_front_ends;
         self.spawn_essential("snapshots", stop, snapshots::run(replica.clone(), stop.clone()));
@@ -321,14 +331,15 @@ impl Node {
         Ok(())
     }
 
-    /// Serve the metrics and the status page. They also answer while the node waits for its cluster.
-    fn start_monitor(&mut self, metrics: NodeMetrics, http: Option<monitor::Server>) {
+    /// Serve the metrics and the status page, if there is an `http_server`. They also answer while the node waits for
+    /// its cluster. Changes of the leader are counted in any case, because clients can ask for the metrics too.
+    fn start_monitor(&mut self, metrics: NodeMetrics, http_server: Option<monitor::Server>) {
         let stop = self.stop_front_ends.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
-        if let Some(http) = http {
+        if let Some(http_server) = http_server {
             let page = page::routes(ClusterClient::within(self.server.clone()), self.proxy("status page"));
             let routes = metrics::route(move || metrics.text()).merge(page);
-            let serving = http.serve(routes, stop.clone());
+            let serving = http_server.serve(routes, stop.clone());
             self.spawn_essential("the metrics listener", &stop, serving);
         }
     }
@@ -520,13 +531,17 @@ async fn bind_for_peers(
     directory: &DataDirectory,
     options: &NodeOptions,
 ) -> Result<TcpListener, ExitError> {
+    // An address from `--listen` is used exactly as given. But if the members know this node by a host name, they may
+    // resolve that name to an IPv6 address, so the node may have to listen on IPv6 addresses too.
     let with_ipv6 = match (options.listen, directory.address()) {
-        (None, Some(own)) => own.needs_ipv6(options.keys.is_some()).await,
+        (None, Some(member_address)) => member_address.needs_ipv6(options.keys.is_some()).await,
         _ => false,
     };
     bind(address, with_ipv6, "peers and clients", directory).await
 }
 
+/// Listen at `address`. If that is 0.0.0.0, `with_ipv6` adds all IPv6 addresses. `purpose` and `directory` only serve
+/// the error message.
 async fn bind(
     address: SocketAddr,
     with_ipv6: bool,
@@ -562,6 +577,7 @@ async fn open_log_of_start(
     let log = open_log(directory, own.clone()).await?;
 
     let log_end = log.highest_index();
+    // Raft loads its snapshot next. The size of that snapshot gives a first estimate of the memory that the node needs.
     memory::expect(log.snapshot_bytes());
     let start = Start { run, log_end, ..opening };
     Ok((log, Identity { start, ..own }))
@@ -608,7 +624,8 @@ async fn bootstrap(
         }
         tracing::info!("founded cluster {} with {} members", directory.cluster, directory.members.len());
     }
-    // If the log has entries, an earlier start founded the cluster, and stopped before it recorded that.
+    // Either this start has just founded the cluster, or the log had entries already. In the second case, an earlier
+    // start founded the cluster, and stopped before it recorded that.
     directory.mark_bootstrapped()
 }
 

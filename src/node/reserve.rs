@@ -21,6 +21,7 @@ pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     let path = data.join(name);
     let write = || {
         let mut file = std::fs::File::create(&path)?;
+        // The name alone makes a start fail, so it is made durable first, in case the content cannot be written.
         crate::durable::sync_name(&path)?;
         file.write_all(why.as_bytes())?;
         file.sync_all()
@@ -40,7 +41,8 @@ pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
 fn with_reserve(data: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     for _ in 1..TRIES {
         match write() {
-            // There may be no reserve at this moment. That error is ignored: there may be one again after the next try.
+            // Deleting fails if there is no reserve at this moment. That failure does not end the tries, because the
+            // background task may create a new reserve meanwhile.
             Err(e) if is_full(&e) => _ = release_reserve(data),
             done => return done,
         }

@@ -49,8 +49,11 @@ impl Commits {
         }
     }
 
-    /// Compare the cluster time `time` with that of the last entry. If it has advanced much more than this node's
-    /// clock, a leader has added a downtime of the cluster to it, and the clients need [`GRACE`] to return.
+    /// Notice a downtime of the whole cluster. `time` is the cluster time of a new entry, or the current one of this
+    /// leader, which jumps before any entry shows the jump.
+    ///
+    /// Normally, cluster time advances as fast as this node's clock. If it has advanced much more since the last entry,
+    /// a leader has added a downtime to it, and the clients need [`GRACE`] to return.
     pub fn detect_downtime(&mut self, time: ClusterTime, now: Instant) {
         let advance = Duration::from_nanos(time.0.saturating_sub(self.last_stamp.0));
         if advance >= self.time_since_last(now) + COMMIT_BREAK_TIME {
@@ -77,9 +80,9 @@ impl Commits {
         now.saturating_duration_since(self.last_seen_at)
     }
 
-    /// Whether entries have been committed without a break for so long.
-    pub fn are_steady_for(&self, time: Duration, now: Instant) -> bool {
-        now.saturating_duration_since(self.steady_since) >= time
+    /// Whether the commits have been steady for at least `duration`.
+    pub fn are_steady_for(&self, duration: Duration, now: Instant) -> bool {
+        now.saturating_duration_since(self.steady_since) >= duration
     }
 }
 

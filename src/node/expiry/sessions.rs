@@ -48,6 +48,7 @@ impl SessionCheck<'_> {
         if self.has_courtesy(session, renewed) {
             return self.is_courtesy_over(session, renewed);
         }
+        // The deadline may have passed during a break. So the client must also have had the time to renew since then.
         let time_to_renew = self.state.lifetime(session).map_or(ALL_RENEWED_TIME, Duration::from_nanos);
         self.commits.are_steady_for(time_to_renew, self.now)
     }
@@ -57,17 +58,19 @@ impl SessionCheck<'_> {
         // On full disks, an idle mount would lose its session between two of its rare renewals. So it keeps its
         // courtesy even then: while it is idle, and for one lifetime of a session afterwards.
         let lifetime = Duration::from_nanos(SESSION_TTL_NS);
-        let was_just_idle = self.idle.idle_until(session, renewed).is_some_and(|until| self.now < until + lifetime);
+        let last_seen_idle = self.idle.idle_until(session, renewed);
+        let was_just_idle = last_seen_idle.is_some_and(|seen_at| self.now < seen_at + lifetime);
         self.state.deserves_courtesy(session) && (was_just_idle || (self.has_space)())
     }
 
+    /// Whether the mount has been silent for the whole courtesy, and steady commits would have let it renew meanwhile.
     fn is_courtesy_over(&self, session: SessionId, renewed: ClusterTime) -> bool {
         // A client that has chosen a lifetime longer than the courtesy gets that lifetime.
         let courtesy_ns = self.state.lifetime(session).map_or(COURTESY_NS, |own_ns| own_ns.max(COURTESY_NS));
         let courtesy = Duration::from_nanos(courtesy_ns);
         let silence = Duration::from_nanos(self.time.0.saturating_sub(renewed.0));
-        let was_idle = self.idle.idle_until(session, renewed).is_some();
-        if !was_idle {
+        let was_idle_since_renewal = self.idle.idle_until(session, renewed).is_some();
+        if !was_idle_since_renewal {
             return silence >= courtesy && self.commits.are_steady_for(courtesy, self.now);
         }
 
