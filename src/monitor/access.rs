@@ -22,7 +22,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use subtle::ConstantTimeEq;
 
-/// Longest password, in bytes.
+/// The largest size of a password file, including any white space around the password.
 const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// The password of an HTTP server, for any user name.
@@ -42,7 +42,8 @@ impl Password {
         let bad = |why: String| format!("cannot use the password in {}: {why}", path.display());
         let file = File::open(path).map_err(|error| bad(error.to_string()))?;
         let mode = file.metadata().map_err(|error| bad(error.to_string()))?.permissions().mode();
-        if mode & 0o077 != 0 {
+        let is_open_to_group_or_others = mode & 0o077 != 0;
+        if is_open_to_group_or_others {
             return Err(bad(format!("other users can read it; run `chmod 600 {}`", path.display())));
         }
         let mut bytes = Vec::new();

@@ -61,7 +61,7 @@ fn client_report(ClientActivity { session, label, kind, load }: &ClientActivity,
     let (machine, purpose) = parts_of(label);
     let (release, options) = match kind {
         ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
-        // This mount could have reported its release, and has not.
+        // The cluster accepts reports of releases, but this mount has sent none. So the mount is too old for that.
         ClientKind::OldMount => (Some(UNREPORTED_RELEASE), None),
         // An `UnknownMount` could not report its release, because not all nodes are upgraded yet.
         ClientKind::UnknownMount | ClientKind::Other => (None, None),

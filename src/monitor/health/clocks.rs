@@ -20,8 +20,9 @@ pub const CLOCK_ADVICE: &str = "synchronise the clocks of all machines, with chr
 pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
     let clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
     if let Some(common) = common_offset(&clocks) {
-        let own = ClockOffset { ahead_ms: -common.ahead_ms, ..common };
-        return vec![wrong_clock(format!("the clock of this machine is {own} those of all nodes"))];
+        // If all nodes are ahead of this machine, then this machine is behind them by as much.
+        let own_offset = ClockOffset { ahead_ms: -common.ahead_ms, ..common };
+        return vec![wrong_clock(format!("the clock of this machine is {own_offset} those of all nodes"))];
     }
     let wrong = clocks.into_iter().filter(|(_, clock)| clock.exceeds(OFFSET_MAX));
     wrong.map(|(node, clock)| wrong_clock(format!("its clock is {clock} that of this machine")).at(node)).collect()

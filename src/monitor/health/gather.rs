@@ -46,7 +46,8 @@ pub async fn gather_members(
             let why = format!("cannot look up {host} in DNS or /etc/hosts");
             NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
         });
-        // A witness that is down cannot say what it is, but the other nodes can.
+        // A witness that is down cannot report that it is a witness, but the metrics of the other nodes say so. Its
+        // report then gets an empty `WitnessReport`.
         let is_known_witness = metrics.values().any(|metrics| is_witness(metrics, id));
         let witness = report.witness.clone().or(is_known_witness.then(WitnessReport::default));
         reports.push(NodeReport { host, witness, ..report });
@@ -72,8 +73,10 @@ fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &st
 /// Whether the leader reaches the node, and the node is neither full nor behind.
 fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
     let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
-    // Without the leader's metrics, no node is known to be cut off.
-    let is_reached = is_heard || report.role == "leader" || leaders_metrics.is_empty();
+    let is_leader = report.role == "leader";
+    // Without the leader's metrics, no node is known to be cut off, so each node counts as reached.
+    let is_unknown = leaders_metrics.is_empty();
+    let is_reached = is_heard || is_leader || is_unknown;
     is_reached && report.storage_full == Some(false) && !report.is_behind()
 }
 
@@ -113,8 +116,10 @@ async fn ask_node(
         metrics = client.metrics_of(id, address, deadline).await;
         report.clock = ClockOffset::measure(client, address, deadline).await;
     }
-    // A client with a scoped certificate gets neither the process id nor the metrics. That is no fault of the node.
-    report.lacks_metrics = report.pid.is_some() && metrics.is_none();
+    // Missing metrics are a fault only if the node has sent its complete status, which has the process id. A client
+    // with a scoped certificate gets neither that id nor the metrics.
+    let has_complete_status = report.pid.is_some();
+    report.lacks_metrics = has_complete_status && metrics.is_none();
 
     // The metrics only count the lost changes and the programs that were hit; the details need queries. Each query
     // would show up in the node's rate of reads, so it is made only if the count is not zero.
@@ -142,6 +147,7 @@ fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &B
     let by_itself = flag(metrics_of(Some(id), metrics), names::MEMBER_SHUTTING_DOWN);
     report.shutting_down = by_leader.or(by_itself) == Some(true);
     report.down_seconds = silent_seconds(leaders_metrics, id).filter(|_| !report.responds());
+    // The leader's figures are used only if the node has not reported its own progress.
     report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
     // A former leader may still claim to lead, for example if its disk hangs, so that it cannot store the new term.
     if report.role == "leader" && leader != Some(id) {

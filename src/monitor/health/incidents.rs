@@ -62,6 +62,7 @@ pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
 /// A stranded program is always reported alone, because it has its own advice.
 fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
+    // Whether a program is stranded follows from `harm` and `restarted`. Both must be equal, so testing `a` is enough.
     let is_stranded = a.advice.is_some();
     !is_stranded && is_same_event && a.restarted == b.restarted
 }

@@ -20,7 +20,7 @@ use std::time::SystemTime;
 
 /// Quotas and the table of sessions need attention if a larger share is used.
 const USED_SHARE_MAX: f64 = 0.9;
-/// With less free space than this, a node may already refuse writes, because those in flight count too.
+/// With less free space than this, a node may already refuse writes, because the writes in flight need space too.
 const REFUSING_BYTES: u64 = 64 << 20;
 
 /// All problems, the worst ones first.
@@ -60,9 +60,10 @@ fn of_quotas(reports: &[NodeReport]) -> Option<Problem> {
 /// early.
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = newest(reports, |report| &report.tree_snapshots) else { return Vec::new() };
+    // Deleting snapshots would help neither a witness nor a node that cannot use its data directory.
     let data_nodes = reports.iter().filter(|report| report.witness.is_none() && !report.has_storage_fault());
-    let is_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
-    let kept_space = snapshots.kept_space().filter(|_| is_short);
+    let is_space_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
+    let kept_space = snapshots.kept_space().filter(|_| is_space_short);
     [snapshots.failure(), kept_space, snapshots.early_deletion(SystemTime::now())].into_iter().flatten().collect()
 }
 
@@ -157,7 +158,8 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
             "start the other nodes, or repair the network; if a majority is lost for good, see `keelfs recover --help`",
         ));
     }
-    // A majority responds to this client. It must also respond to the leader, which the roster's `answers` tells.
+    // A majority responds to this client. A majority must also respond to the leader: the field `answers` of a roster
+    // entry says whether that member does.
     let is_reached = |report: &&NodeReport| report.responds() && roster.nodes[&report.id].answers == Some(true);
     let is_led = leader(reports).is_some() && voters(reports, roster).filter(is_reached).count() >= majority;
     (!is_led).then(leaderless)
@@ -189,6 +191,7 @@ fn no_spare(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let (what, advice) = match voter_count(roster) {
         1 => ("there is only one copy of the files", add),
         2 => ("with two nodes, none may fail", add),
+        // If no leader responds, `may_fail` is unknown, and there is no notice.
         _ if may_fail(reports, roster)? == 0 => ("no node is spare", "stop no further node until the others are ready"),
         _ => return None,
     };

@@ -61,7 +61,9 @@ impl Readiness {
 fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static str> {
     // `answers` is whether the node responds to the leader, and `responds` is whether it has responded to this client.
     let is_cut_off = entry.answers == Some(false);
-    let fault = match report.filter(|report| report.responds() && !is_cut_off) {
+    // A voter without a report, or one that fails to respond to either of the two, counts as not responding.
+    let report_if_responding = report.filter(|report| report.responds() && !is_cut_off);
+    let fault = match report_if_responding {
         None => "does not respond: start it, or if it is lost, replace it",
         Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
         Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",

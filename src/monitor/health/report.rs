@@ -102,7 +102,7 @@ pub struct NodeReport {
     pub keys: Option<KeysReport>,
     /// When the node's certificate expires, in seconds since 1970.
     pub keys_expiry_seconds: Option<u64>,
-    /// The first expiry among the certificates that invitations have issued, and that are in use.
+    /// The earliest expiry of a certificate that an invitation has issued and that is in use, in seconds since 1970.
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
     pub backups: Option<BackupsReport>,
@@ -240,15 +240,16 @@ impl NodeReport {
 
     /// Whether the node must catch up before it can store new changes.
     pub fn is_behind(&self) -> bool {
-        self.ready == Some(false) || self.catch_up.is_some() || self.lag >= Some(LAG_ENTRIES)
+        let lacks_many_entries = self.lag.is_some_and(|lag| lag >= LAG_ENTRIES);
+        self.ready == Some(false) || self.catch_up.is_some() || lacks_many_entries
     }
 
     pub fn responds(&self) -> bool {
         self.error.is_none()
     }
 
-    /// Whether the node could not go on writing, or start again. It may then report a full disk too, but deleting files
-    /// would not help.
+    /// Whether the node cannot use its data directory, or lacks a file that its next start needs. Such a node may
+    /// report a full disk too, but deleting files would not help.
     pub(crate) fn has_storage_fault(&self) -> bool {
         self.data_missing.is_some() || self.disk_unusable.is_some()
     }

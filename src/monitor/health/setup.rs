@@ -91,13 +91,14 @@ pub fn format(reports: &[NodeReport]) -> Option<u32> {
 /// The nodes that keep the format of the state from rising.
 fn held_back(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
+    // The newest format that the release of any node supports.
     let newest = reports.iter().filter_map(|report| report.format_supported).max()?;
-    // A node that reports no format, because it is down or too old, counts as behind too: `None` is less than any
-    // `Some`.
-    let behind: Vec<String> =
-        reports.iter().filter(|report| report.format_supported < Some(newest)).map(name_and_version).collect();
+    // A node that reports no format, because it is down or too old, holds the format back too.
+    let holds_back = |report: &&NodeReport| report.format_supported.is_none_or(|own| own < newest);
+    let behind: Vec<String> = reports.iter().filter(holds_back).map(name_and_version).collect();
     let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));
     let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
+    // If no node is behind, the leader raises the format by itself, so there is nothing to report.
     (format < newest && !behind.is_empty()).then(|| Problem::notice("old-format", what, advice))
 }
 

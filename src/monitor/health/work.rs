@@ -71,6 +71,7 @@ impl Total {
             let name = format!("{}_{suffix}", names::REQUEST_DURATION_SECONDS);
             types.iter().filter_map(|request_type| value(metrics, &with_label(&name, label::TYPE, request_type))).sum()
         };
+        // In the text, the name of each counter has the suffix `_total`.
         let bytes = value(metrics, &format!("{bytes_counter}_total")).unwrap_or(0.0);
         Total { count: sum_of("count"), seconds: sum_of("sum"), bytes }
     }

@@ -15,22 +15,23 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
             "operation",
             activity.requests(),
         )?;
-        let behind = activity.write_behind();
-        // With write-behind, a change is "completed" once its system call has returned, before the cluster has it.
+        let write_behind = activity.write_behind();
         writer.gauge(
             "keelfs_borrowed_inodes",
             "Files and directories that are delegated to the mount",
-            behind.borrowed_inodes as u64,
+            write_behind.borrowed_inodes as u64,
         )?;
+        // With write-behind, a change is "completed" once its system call has returned, before the cluster has it.
         writer.gauge(
             "keelfs_queued_changes",
             "Completed changes that are not durable yet",
-            behind.queued_changes as u64,
+            write_behind.queued_changes as u64,
         )?;
-        writer.gauge("keelfs_lost_changes", "Completed changes that may be lost", behind.lost_changes as u64)?;
-        writer.counter("keelfs_recalls", "How often the mount had to return its delegations", behind.recalls as f64)?;
+        writer.gauge("keelfs_lost_changes", "Completed changes that may be lost", write_behind.lost_changes as u64)?;
+        let help = "How often the mount had to return its delegations";
+        writer.counter("keelfs_recalls", help, write_behind.recalls as f64)?;
         let help = "Changes that waited for the cluster despite write-behind, by reason";
-        writer.counters("keelfs_synchronous_changes", help, "reason", behind.synchronous)?;
+        writer.counters("keelfs_synchronous_changes", help, "reason", write_behind.synchronous)?;
         writer.counters(
             "keelfs_fuse_failures",
             "Requests that failed because of the cluster, by error",

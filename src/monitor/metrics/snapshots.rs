@@ -53,7 +53,8 @@ impl Sizes {
 
 pub fn write(writer: &mut Writer, replica: &Replica, cache: &Sizes) -> Result {
     let state = replica.state();
-    // Every snapshot contains the root, so these are all snapshots, the oldest first.
+    // This lists the snapshots that contain one directory at or below another, the oldest first. With the root for
+    // both directories, these are all snapshots.
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
     let SizeCount { sizes, spared_bytes, .. } = cache.current(replica);
@@ -114,6 +115,7 @@ fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterT
     let taken =
         newest.and_then(|snapshot| UNIX_EPOCH.checked_add(Duration::from_secs(snapshot.time.seconds.max(0) as u64)));
     let age = taken.and_then(|time| time.elapsed().ok());
+    // There is no age if the schedule has no snapshot, or if the snapshot's time lies in the future of this clock.
     let is_overdue = age.is_none_or(|age| age >= Duration::from_nanos(schedule.every_ns));
     let is_retry_near = Duration::from_nanos(schedule.next.0.saturating_sub(now.0)) <= RETRY_TIME;
     is_overdue && is_retry_near

@@ -75,7 +75,8 @@ impl Writer<'_> {
 
     /// A gauge for a fault. With a `reason`, it is 1, and has the reason as a label. Without one, it has no value.
     pub fn fault(&mut self, name: &str, help: &str, reason: Option<String>) -> Result {
-        // The encoder does not escape labels, so quotes and backslashes must not reach it.
+        // The encoder would escape quotes and backslashes, but `keelfs status` shows the label without undoing escapes
+        // (`health::series`). So these characters are replaced.
         let series = reason.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
         self.gauges(name, help, label::REASON, series)
     }
@@ -83,6 +84,7 @@ impl Writer<'_> {
     /// A value that only grows. `_total` is appended to its name.
     pub fn counter(&mut self, name: &str, help: &str, value: f64) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        // The type parameters `NoLabelSet` and `u64`, and `None`, describe an exemplar, which no metric here has.
         metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 

@@ -20,7 +20,8 @@ const ROWS_MAX: usize = 100;
 
 /// Answers the route `/clients` with the four tables, as JSON.
 pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
-    // Each query starts at the first id, 0. It asks for one row more than is shown, to learn whether there are more.
+    // Each query lists what follows the id 0, and so starts at the beginning. `Ino::ROOT` selects the whole tree. A
+    // query asks for one row more than is shown, to learn whether there are more.
     let limit = ROWS_MAX as u32 + 1;
     let sessions = tree.ask(ask::sessions(SessionId(0), limit)).await?;
     let LockedFiles { files, next } = tree.ask(ask::locks(Ino::ROOT, Ino(0), limit)).await?;
@@ -31,6 +32,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         // A file with hard links has several paths. A deleted file has none, and the empty path is never shown.
         let first_path = file.paths.first().map_or(&[][..], |path| &path[..]);
         let path = public_path(&tree, first_path).await;
+        // The answer has all locks of its last file, even beyond `limit`. Take only one more than can be shown.
         for LockEntry { lock, standing } in file.locks.iter().take(ROWS_MAX + 1) {
             lock_rows.push(json!({
                 "path": path,
@@ -63,6 +65,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
+    // If the activity cannot be fetched, the clients are still listed, without their releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = health::clients::clients(&activity);
     let client_rows = sessions.iter().map(|session| client_row(session, &reports)).collect();
@@ -110,7 +113,7 @@ fn table(rows: Vec<Value>) -> Value {
     partial_table(rows, has_unfetched_rows)
 }
 
-/// Like [`table`], for a query that may have ended early although it gave few rows.
+/// Like [`table`], for the query of locks. A page of that query may have few rows although more follow.
 fn partial_table(mut rows: Vec<Value>, has_unfetched_rows: bool) -> Value {
     let more = has_unfetched_rows || rows.len() > ROWS_MAX;
     rows.truncate(ROWS_MAX);

@@ -1,8 +1,9 @@
 //! The status page's file browser. It lists directories and downloads files, as far as every user may read them.
 //!
 //! The page does not know who its visitor is. So the visitor gets the permissions of "others": the last three bits of
-//! the mode. These bits are right even if the file has an ACL. Like the kernel, this module requires `x` on each
-//! directory of the path, and `r` on what is read. Symbolic links are shown and not followed.
+//! the mode. An ACL need not be read, because its entry for others always equals these bits. Like the kernel, this
+//! module requires `x` on each directory of the path, and `r` on what is read. Symbolic links are shown and not
+//! followed.
 //!
 //! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never
 //! encodes a name itself: it uses the `path` of each entry.
@@ -124,6 +125,7 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
     let more = found.len() >= PAGE_ENTRIES_MAX;
     found.sort_by(|a, b| {
         let is_directory = |entry: &DirectoryEntry| entry.attributes.kind == FileKind::Directory;
+        // `false` sorts before `true`, so `b` is compared with `a` to put directories first.
         is_directory(b).cmp(&is_directory(a)).then_with(|| a.name.cmp(&b.name))
     });
     let mut entries = Vec::new();
@@ -135,6 +137,7 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
 
 async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, Denied> {
     let PublicFile { attributes, path } = find(&client, &uri).await?;
+    // Only the root has no name, and the root is not a file.
     let name = match path.split() {
         Some((_parent, name)) if attributes.kind == FileKind::File => name,
         _ => return Err(Denied::Kind("Only files can be downloaded.")),
@@ -154,7 +157,7 @@ async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, De
             format!("attachment; filename*=UTF-8''{}", percent_encode(name.as_bytes(), ENCODED)),
         ),
     ];
-    // If the file changes, the download fails, and the browser says so.
+    // The stream ends when `chunk` gives `None`. If the file changes, the download fails, and the browser says so.
     let next = |mut reader: Reader| async move { reader.chunk().await.map(|chunk| Some((chunk?, reader))) };
     Ok((headers, Body::from_stream(stream::try_unfold(reader, next))).into_response())
 }
@@ -166,7 +169,8 @@ async fn find(client: &Client, uri: &Uri) -> Result<PublicFile, Denied> {
     walk(client, names.collect(), SEARCH).await
 }
 
-/// Whether every user can find this path by listing directories.
+/// Whether every user can find this path by listing directories. False for a path that does not begin at the root, such
+/// as the empty path.
 pub async fn is_listed_for_all(client: &Client, path: &[u8]) -> bool {
     let names = path.split(|byte| *byte == b'/').map(<[u8]>::to_vec);
     path.starts_with(b"/") && walk(client, names.collect(), READ | SEARCH).await.is_ok()
