@@ -5,7 +5,7 @@
 //! then ends the process within a second, even if another part of the process hangs.
 //!
 //! The removal of the node from its cluster is reported here too, with the code [`Exit::Done`]. It is the only reason
-//! after which the node stops in an orderly way.
+//! after which the node stops in an orderly way, without [`exit_soon`].
 
 use super::diverged;
 use super::exit::{Exit, ExitError};
@@ -51,6 +51,7 @@ impl Fatal {
             fatal.report(match failure {
                 ReplicaFailure::Storage(error) => ExitError::from(&*error),
                 ReplicaFailure::Diverged(why) => {
+                    // Writing the mark waits for the disk. Meanwhile, `compute` lets another thread run the tasks.
                     crate::raft::compute(|| diverged::mark(&data, &why));
                     ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }

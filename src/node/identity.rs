@@ -162,6 +162,7 @@ impl DataDirectory {
     pub(crate) fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
         let identity = path.join(IDENTITY);
         let incarnation = path.join(INCARNATION);
+        // `init` writes 0 as the number of starts, and each start increments that number.
         let has_started = std::fs::read(&incarnation).is_ok_and(|number| number != b"0\n");
         if !has_started && !identity.exists() {
             // Only an empty directory can be removed, so a log with entries stays, and so do the files beside it.
@@ -251,7 +252,7 @@ impl DataDirectory {
                 return Ok(Some(format!("{} is missing", file.display())));
             }
         }
-        // A file `incarnation` without a number would refuse the next start too.
+        // The next start would also fail if the file `incarnation` contained no number. This call only reads the file.
         self.next_start()?;
         let stored = DataDirectory::read_identity(&self.path)?;
         Ok((stored.instance != self.instance).then(|| format!("{} is that of another node", identity.display())))
@@ -408,11 +409,12 @@ impl DataDirectory {
     /// the index of the last entry in the node's log.
     ///
     /// The command may be repeated, for example after an interruption. If the node has not run since the earlier
-    /// attempt, it keeps the cluster id that this attempt has made.
+    /// attempt, the node keeps the cluster id that the earlier attempt has made.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
         // The id of a recovered cluster contains the index at which the old log ended. The recovery itself appends one
         // entry, so a log that reaches further shows that the node has run.
         let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
+        // An earlier attempt has left this node as the only member. With more members, the cluster has been in use.
         let is_repeated = has_just_recovered && self.members.len() == 1;
         let cluster = if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) };
         self.begin_cluster(cluster)?;
@@ -509,10 +511,12 @@ fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+/// Like [`replace_synced`], but with an error that ends the process as a failure of the disk.
 fn write_synced(file: &Path, bytes: &[u8]) -> Result<(), ExitError> {
     replace_synced(file, bytes).map_err(|e| not_written(file, &e))
 }
 
+/// Replace the content of a file atomically and durably. Only the owner may access the file.
 fn replace_synced(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     crate::durable::replace(file, bytes, 0o600)
 }

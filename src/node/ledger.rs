@@ -93,8 +93,8 @@ impl LedgerSync {
         }
     }
 
-    /// Record which certificate is used at this node's address. The address must be current, because whoever revokes
-    /// that host revokes this certificate too.
+    /// Record which certificate is used at this node's address. An operator can revoke a node by its host name, which
+    /// revokes the certificates recorded for that host. So the address in `members` must be current.
     fn record_own_certificate(&self, members: &BTreeMap<NodeId, NodeAddress>) {
         if let Some(own) = members.get(&self.node) {
             // This adds a record to the ledger in memory. If the ledger is full, the node continues without the record.
@@ -113,8 +113,8 @@ impl LedgerSync {
 
     /// Copy the records that this node lacks from one member. Returns whether the member has answered.
     async fn fetch_from(&self, node: NodeId, name: NodeAddress, deadline: Instant) -> bool {
-        // The first call starts a DNS lookup in the background, which outlasts this round if it is slow. The second
-        // call waits for that lookup, unless an address is known already.
+        // `address` starts a DNS lookup in the background, which continues even if this round times out. `looked_up`
+        // waits for a lookup, unless an address is known already.
         let known = self.resolver.address(&name);
         let Some(address) = self.resolver.looked_up(&name).await.or(known) else { return false };
 

@@ -119,7 +119,8 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let needed = needed(&replica.state());
         NEEDED.store(needed, Relaxed);
-        let tightest = limits().into_iter().max_by_key(|limit| limit.used * 100 / limit.bytes.max(1));
+        let percent_used = |limit: &Limit| limit.used * 100 / limit.bytes.max(1);
+        let tightest = limits().into_iter().max_by_key(percent_used);
         let was_close = is_close;
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
         // Warn once when the limit comes close, and not at every check while it stays close.
@@ -177,7 +178,7 @@ pub fn machine() -> Option<Limit> {
 }
 
 /// The limit of the control group, which systemd sets. Without a limit, `memory.max` holds the word `max`, which gives
-/// `None`.
+/// `None`. Only the resident memory of this process counts as used; `status` is the text of `/proc/self/status`.
 fn control_group(status: &str) -> Option<Limit> {
     let path = crate::cgroup::of(std::process::id())?;
     let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;

@@ -86,7 +86,9 @@ impl AddressWatcher {
         if !address.ip().is_loopback() && !self.allows_other_machines {
             return Err("nothing would be encrypted or authenticated; start the node with --tls".into());
         }
-        let with_ipv6 = node_address.needs_ipv6(self.own.keys.is_some()).await;
+        // IPv6 addresses are often public, so whether the node listens on them depends on whether it has a certificate.
+        let has_certificate = self.own.keys.is_some();
+        let with_ipv6 = node_address.needs_ipv6(has_certificate).await;
         let listener = crate::net::listen(address, with_ipv6).await.map_err(|why| why.to_string())?;
         self.listening.push(address);
         Ok(listener)

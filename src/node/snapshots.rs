@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the leader waits for the result of a proposal.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
 /// The last second that has a year of four digits.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
@@ -46,6 +47,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     stop.run_until_cancelled(work).await;
 }
 
+/// Propose a snapshot for each schedule that is due at the cluster time `now`. The wall clock only names the snapshot.
 async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
     let schedules = replica.state().due_schedules(now);
     for schedule in schedules {
@@ -77,6 +79,7 @@ async fn propose(replica: &Replica, command: SnapshotCommand) {
 /// take the part before a colon for the name of a machine.
 /// `None`: the result is not a valid file name.
 fn name_at(schedule: &Name, time: SystemTime) -> Option<Name> {
+    // The clock may be wrong, and humantime can format only the years from 1970 to 9999.
     let time = time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_TIME);
     let rfc3339 = humantime::format_rfc3339_seconds(time).to_string();
     let compact = rfc3339.replace(['-', ':', 'Z'], "").replace('T', "-");

@@ -36,7 +36,9 @@ fn check_writable(directory: &DataDirectory) -> Result<(), String> {
         access(&path, Access::WRITE_OK).map_err(cannot_write)?;
         let disk = statvfs(&path).map_err(cannot_write)?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if lacks_inodes(&disk) && free_bytes >= FULL_BYTES {
+        // On a full disk, a lack of inodes may be only a result of the lack of space: see `FULL_BYTES`.
+        let is_full = free_bytes < FULL_BYTES;
+        if lacks_inodes(&disk) && !is_full {
             return Err(format!("the file system of {} has no free inode", path.display()));
         }
     }

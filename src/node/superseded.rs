@@ -1,9 +1,9 @@
 //! Keeps a node from starting again after it has learnt that its cluster was replaced.
 //!
 //! `keelfs recover` makes a new cluster from one node after the majority was lost. If the lost nodes return after all,
-//! they still have the old files, and a majority of them could serve these files whenever the new cluster is out of
-//! reach. So an old node that has once met the new cluster ends, and leaves a *mark*: a file in its data directory,
-//! which contains the reason, and makes every start fail.
+//! they still have the tree as it was before the recovery. A majority of them could serve that outdated tree whenever
+//! the new cluster is out of reach. So an old node that has once met the new cluster ends, and leaves a *mark*: a file
+//! in its data directory, which contains the reason, and makes every start fail.
 
 use super::exit::{Exit, ExitError};
 use std::fs;
@@ -49,7 +49,8 @@ mod tests {
     fn on_a_full_disk_the_reserve_is_released_for_the_mark() {
         let data = tempfile::tempdir().unwrap();
         let reserve = data.path().join("reserve");
-        // The mark cannot be written as long as the reserve exists.
+        // The mark links to the reserve, and the reserve to /dev/full. So writing the mark fails for lack of space,
+        // until the reserve is deleted.
         std::os::unix::fs::symlink("/dev/full", &reserve).unwrap();
         std::os::unix::fs::symlink(&reserve, data.path().join(SUPERSEDED)).unwrap();
         mark(data.path(), "replaced");

@@ -6,8 +6,9 @@
 //!
 //! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
 //! * A member has caught up. When the leader of an idle cluster fails, its successor asks the other nodes how much time
-//!   has passed since the last entry (`raft::members::downtime`). A member that got that entry late cannot know this.
-//!   So the leader proposes a tick, which that member gets without delay.
+//!   has passed since the last entry (`raft::members::downtime`). A member measures that time from the moment when it
+//!   saw the entry, so a member that got the entry late would report too little. Therefore the leader proposes a tick,
+//!   which that member gets without delay.
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
@@ -66,7 +67,7 @@ impl IdleSessions {
     /// How long the log may stay without an entry. `time` is the current cluster time.
     pub fn tick_interval(&self, state: &State, time: ClusterTime) -> Duration {
         let between = |from: ClusterTime, to: ClusterTime| Duration::from_nanos(to.0.saturating_sub(from.0));
-        // An idle mount that has not renewed its session for so long may have failed.
+        // An idle mount that has not renewed its session for `IDLE_SILENCE_MAX` may have failed, so it is not counted.
         let live_and_idle =
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
         // Older formats of the state do not allow idling.

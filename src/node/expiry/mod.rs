@@ -58,6 +58,7 @@ enum Due {
 
 /// While this node leads, propose what is due, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
+    // The cluster time of the last entry that this node has applied.
     let last_stamp = || replica.state().cluster_time();
     let mut commits = Commits { last_stamp: last_stamp(), ..Commits::new(Instant::now()) };
     let mut idle = IdleSessions::default();
@@ -71,7 +72,8 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         }
         may_be_more_due = false;
 
-        // The process may be suspended between any two of these reads. Cluster time is read first, so that it is never
+        // `leaders_time` is the cluster time that a proposal would get now, and `None` unless this node leads. The
+        // process may be suspended between any two of these reads. `leaders_time` is read first, so that it is never
         // newer than the state and the local time with which it is compared.
         let leaders_time = replica.cluster_time();
         let state = replica.state();
@@ -118,6 +120,7 @@ async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIn
     let mut applied = replica.applied();
     loop {
         let count_before = delegations.len();
+        // `is_recalled` returns `None` for a delegation that has ended.
         let still_exists = |delegation: &LogIndex| replica.state().is_recalled(*delegation).is_some();
         delegations.retain(still_exists);
         if delegations.len() < count_before {
@@ -137,6 +140,7 @@ fn due(
     now: Instant,
     has_space: impl Fn() -> bool,
 ) -> Due {
+    // Ticks serve only deadlines, so without a deadline not even a tick is due.
     if state.next_deadline().is_none() {
         return Due::Nothing;
     }
