@@ -40,8 +40,9 @@ impl Notice {
         let fields: Vec<&str> = label.split(", ").collect();
         let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
         match fields[..] {
-            // The last field is `node ID`, or else that of a scoped certificate, which gives `Mounts(None)`.
+            // The last field is `node ID`, or else `key SERIAL`, which gives `Mounts(None)`.
             [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
+            // No field follows, or both do: `node ID, key SERIAL`.
             [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
             [_host, _process, purpose] => id_after(OF_NODE, purpose).map(Notice::Node),
             _ => None,

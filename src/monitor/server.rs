@@ -30,7 +30,8 @@ const HEADER_TIME: Duration = Duration::from_secs(5);
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
 /// When a connection's time is over, or the server stops, a response that has begun gets this long to finish.
 const LAST_RESPONSE_TIME: Duration = Duration::from_secs(2);
-/// How long a caller with a wrong password waits for the response, so that it can try only few passwords.
+/// How long a caller with a wrong password waits for the response. Together with the limit of connections, this slows
+/// down the guessing of passwords.
 const WRONG_PASSWORD_TIME: Duration = Duration::from_secs(1);
 const HEADERS_MAX: usize = 64;
 /// HTTP connections may use at most a sixteenth of the files that this process may open.

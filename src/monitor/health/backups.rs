@@ -43,6 +43,7 @@ impl BackupsReport {
 
     pub(super) fn problems(&self) -> Vec<Problem> {
         let failed = self.failed.iter().map(|machine| warning(machine, "the last nightly backup has failed"));
+        // A machine whose backup has failed may be overdue too. It gets only the warning about the failure.
         let overdue = self.overdue.iter().filter(|machine| !self.failed.contains(machine));
         failed.chain(overdue.map(|machine| warning(machine, "no nightly backup was reported in time"))).collect()
     }

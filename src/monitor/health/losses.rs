@@ -20,7 +20,7 @@ pub struct LossReport {
     pub session: u64,
     /// The machine, the process and the mount point.
     pub client: String,
-    /// Since 1970.
+    /// The time of the loss, in seconds since 1970.
     pub seconds: u64,
     /// The mount is silent, and loses nothing if it returns in time.
     pub pending: bool,

@@ -35,8 +35,9 @@ fn has(options: &str, wanted: &str) -> bool {
     options.split(',').any(|option| option == wanted || option.split('=').next() == Some(wanted))
 }
 
-/// The command that adds the lacking options. Mounts do not report whether they were set up with `--containers`. But if
-/// the other mounts have both `restart` and `write-behind`, that flag is the likely source, and the command uses it.
+/// The command that adds the `lacking` options, which `others` has. Mounts do not report whether they were set up with
+/// `--containers`. But if `restart` is lacking, and the other mounts have `write-behind` as well, that flag is the
+/// likely source of their options, and the command uses the flag.
 pub(crate) fn adding_command(lacking: &[&str], others: &str) -> String {
     let lacks_containers = lacking.contains(&"restart") && has(others, "write-behind");
     let flag = if lacks_containers { "--containers".into() } else { format!("-o {}", lacking.join(",")) };
@@ -53,6 +54,7 @@ pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
             *machines.entry(&client.machine).or_default() += &format!("{options},");
         }
     }
+    // Each machine is compared with this list. The list includes the machine's own options, which are never lacking.
     let all: String = machines.values().cloned().collect();
     let mut differences = Vec::new();
     let mut commands = Vec::new();

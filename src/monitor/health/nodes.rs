@@ -55,7 +55,7 @@ fn of_storage(report: &NodeReport) -> Option<Problem> {
 /// Why the node does not follow the leader. An earlier reason in this function can cause the later ones, as a hanging
 /// disk makes a node fall behind. So only the first reason that applies is given.
 fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
-    let voter = roster.nodes.get(&report.id).filter(|entry| entry.voter);
+    let voter_entry = roster.nodes.get(&report.id).filter(|entry| entry.voter);
     if let Some(why) = &report.error {
         return Some(Problem::warning("node-down", why, advice_for_absence(report, roster)));
     }
@@ -67,13 +67,14 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
         let advice = "look for errors with `dmesg` on its machine. If the disk has failed, replace the node";
         return Some(Problem::warning("disk-hangs", "its disk hangs", advice));
     }
-    if voter.is_some_and(|entry| entry.answers == Some(false)) {
+    // `answers` says whether the node has recently responded to the leader. Only the leader's roster has this value.
+    if voter_entry.is_some_and(|entry| entry.answers == Some(false)) {
         let advice = "if this lasts, check its disk, and run `keelfs doctor` on the machine of the leader";
         return Some(Problem::warning("node-cut-off", "it runs, but the leader does not reach it", advice));
     }
     // A full node falls behind too, but `of_space` reports that.
     if report.is_behind() && report.storage_full != Some(true) {
-        let severity = if voter.is_some() { Severity::Warning } else { Severity::Notice };
+        let severity = if voter_entry.is_some() { Severity::Warning } else { Severity::Notice };
         let what = report.progress().unwrap_or("it is behind the leader".into());
         let advice = "wait until it has caught up. If it makes no progress, run `keelfs doctor` on its machine, and \
                       `keelfs check --repair`";
@@ -114,7 +115,9 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
         Some(_) => "free space on its disk",
         None => "delete files, free space on its disk, or move to a larger disk (docs/disks.md)",
     };
-    if report.storage_full? {
+    // A node that has not reported its status has no `storage_full`, and nothing is known about its disk.
+    let is_full = report.storage_full?;
+    if is_full {
         return Some(Problem::warning("disk-full", "its disk is full, so it stores no new data", advice));
     }
     let free = report.free_bytes?;

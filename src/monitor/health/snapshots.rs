@@ -27,7 +27,8 @@ pub struct SnapshotsReport {
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
-    /// For each spared snapshot, by its name: the data in it that the live tree no longer has.
+    /// For the newest snapshot of each schedule, by the snapshot's name: the data in it that the live tree no longer
+    /// has.
     spared_bytes: BTreeMap<String, u64>,
     early_deletion: Option<EarlyDeletion>,
 }
@@ -76,9 +77,9 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// The warning for a full disk, if snapshots keep space that the cluster will not free by itself. It names the
-    /// spared snapshots with their sizes. Manual snapshots are only mentioned, because the metrics do not give their
-    /// sizes.
+    /// A warning that snapshots keep space that the cluster will not free by itself. It is meant for a full disk, but
+    /// this function does not look at the disks. It names the spared snapshots with their sizes. Manual snapshots are
+    /// only mentioned, because the metrics do not give their sizes.
     pub fn kept_space(&self) -> Option<Problem> {
         // Freeing less than the body of one large write would not help.
         let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The time limit of each request for the members, for their addresses, or for the leader's view of the cluster.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rates are computed since the last sample, unless that is longer ago than this.
+/// Rates are computed since the previous sample. If that sample is older than this, the overview has no rates.
 const RATES_MAX: Duration = Duration::from_secs(30);
 
 /// The cluster at one moment.
@@ -169,9 +169,9 @@ impl Watch {
         let (reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
         // Only the leader's roster says which nodes the leader reaches, so it replaces the given one. The leader is
         // also asked for the activity: the recent changes, by client and by path.
-        let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
+        let leader_and_address = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         let mut activity = Activity::default();
-        if let Some((leader, address)) = leader {
+        if let Some((leader, address)) = leader_and_address {
             let deadline = Instant::now() + MEMBERS_TIMEOUT;
             roster = self.client.roster_of(leader, address, deadline).await.unwrap_or(roster);
             activity = self.client.activity_of(leader, address, deadline).await.unwrap_or_default();
@@ -240,7 +240,7 @@ fn overview(
         used_bytes: reports.iter().filter_map(|report| report.log_bytes).max(),
         free_bytes: free_bytes(&reports, roster),
     };
-    let total = rates.values().copied().reduce(|mut total, rates| {
+    let total_rates = rates.values().copied().reduce(|mut total, rates| {
         total += rates;
         total
     });
@@ -254,7 +254,7 @@ fn overview(
         storage,
         tree_snapshots: newest(&reports, |report| &report.tree_snapshots).cloned(),
         backups: newest(&reports, |report| &report.backups).cloned(),
-        rates: total,
+        rates: total_rates,
         nodes: reports.into_iter().map(|report| member(report, roster, &readiness, rates)).collect(),
         state,
         clients,

@@ -30,7 +30,8 @@ impl WitnessReport {
         Some(WitnessReport { kept_bytes: Some(kept_bytes), kept_for: Vec::new() })
     }
 
-    /// What the witness keeps, as in `keeps 3.0 GiB for node 2`. `None`: no data node is away.
+    /// What the witness keeps, as in `keeps 3.0 GiB for node 2`. `None`: no data node is away, or the witness does not
+    /// respond.
     pub fn burden(&self) -> Option<String> {
         let kept = size(self.kept_bytes?);
         let nodes: Vec<String> = self.kept_for.iter().map(NodeId::to_string).collect();

@@ -286,7 +286,8 @@ fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Resu
 }
 
 fn disk(writer: &mut Writer, metrics: &NodeMetrics) -> Result {
-    // As for the percentage of df(1), the blocks that are reserved for root do not count.
+    // The size is the used blocks plus those that any user may still fill. So, as for the percentage of df(1), the free
+    // blocks that are reserved for root do not count.
     let disk = rustix::fs::statvfs(&metrics.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known(names::DISK_SIZE_BYTES, "Size of the file system with the data directory", size)?;
@@ -311,13 +312,16 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 
 /// The mounts with write-behind, and their *losses*: changes that a mount had confirmed, but the cluster never got.
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
-    // This lists all delegations. It recalls none, so the cause does not matter.
+    // This lists all delegations. Each item has the form of a recall, which needs a cause. Nothing is recalled here, so
+    // any cause will do.
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
+    // `Some(true)`: the delegation exists, and another client waits for its end.
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
+    // An overdue holder is a mount with a delegation that is silent beyond its session's lifetime. It may still return.
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
     writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }

@@ -54,11 +54,13 @@ pub(crate) fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'sta
     CHECK.get_or_init(|| Box::new(check));
 }
 
-/// `log_end`: the last entry of the node's log at its start.
+/// Write whether the mount is down, and why. `log_end` is the index of the last entry that the node's log had when the
+/// node started; `hangs` uses it to ignore the sessions of earlier mounts.
 pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
     let failure = match CHECK.get().map(|check| check()) {
         Some(OwnMount::Down(why)) => Some(why),
         Some(OwnMount::Served(process)) if hangs(process, state, log_end) => Some(MOUNT_IS_SILENT.into()),
+        // The mount works, or is foreign, or this node has no mount.
         _ => None,
     };
     writer.fault(names::MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
@@ -75,7 +77,8 @@ fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
     };
     // Before a power failure, another mount may have had the same process id, and its session may still exist. The id
     // of a session is the log index at which it was opened. So if this node has started the mount, only sessions beyond
-    // the node's `log_end` can be the mount's. Otherwise all sessions are searched.
+    // the node's `log_end` can be the mount's. A mount that is older than the node may have opened its session at any
+    // index, so all sessions are searched for it.
     let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end.0) };
     let Some(session) = newest_session(state, &label_start, after) else {
         // A mount that never had a session is only unused. One that had a session should have opened a new one.

@@ -1,5 +1,5 @@
-//! What nodes and mounts report about their process, under the names that all exporters for Prometheus use. A value
-//! that cannot be read is 0.
+//! What nodes and mounts report about their process. The metrics `process_*` have the names that all exporters for
+//! Prometheus use. A value that cannot be read from /proc is taken as 0.
 
 use super::text::Writer;
 use crate::proc;
@@ -30,6 +30,7 @@ pub fn write(writer: &mut Writer) -> Result {
     writer.gauge("process_resident_memory_bytes", "Memory of this process", resident_bytes())?;
     let files = read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64);
     writer.gauge("process_open_fds", "Open files and connections of this process", files)?;
+    // `current` is `None` if there is no limit.
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     writer.gauge("process_max_fds", "The most files and connections that this process may open", files_max)
 }

@@ -57,6 +57,7 @@ struct OverviewCache {
 }
 
 async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
+    // The lock is held while a sample is taken, so that other requests wait for that sample and then share it.
     let mut cache = cache.lock().await;
     if let Some((at, text)) = &cache.text
         && at.elapsed() < OVERVIEW_TIME
@@ -78,6 +79,7 @@ async fn document() -> Response {
         "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
+    // `page.html` is the format string: it contains `{nonce}`, `{style}` and `{script}`.
     let text = format!(
         include_str!("page.html"),
         nonce = nonce,
