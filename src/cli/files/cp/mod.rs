@@ -41,9 +41,8 @@ struct CopyTask {
     to: Endpoint,
     /// The attributes of `from`.
     item: FileInfo,
-    /// `to` is the target in the arguments, and that target is not an existing directory. Only then is a symbolic link
-    /// at `to` followed. A link below the target may have been created by this `cp`, and could lead a later file out of
-    /// the target.
+    /// `to` is the target in the arguments, and not an entry below it. Only then is a symbolic link at `to` followed. A
+    /// link below the target may have been created by this `cp`, and could lead a later file out of the target.
     is_named: bool,
     /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
     /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
@@ -152,7 +151,7 @@ impl Copier<'_> {
                 Some(name) if into_directory => target.endpoint.entry(name),
                 _ => target.endpoint.clone(),
             };
-            let is_named = !into_directory;
+            let is_named = !into_directory || source.name.is_none();
             let task = match self.first_task(source, to, is_named).await {
                 Ok(task) => task,
                 Err(error) => {

@@ -17,6 +17,12 @@ is one cat a
 keelfs cp :/current/cert b
 is one cat b
 
+# A local target that is a link to a directory receives the entries of a directory, as with cp(1).
+mkdir real
+ln -s real alias
+keelfs cp -r :/archive/. alias
+is one cat real/1
+
 # Other links are refused.
 ln -s ../secret mnt1/team/up
 refused 'out of the tree' keelfs read /up
