@@ -147,7 +147,7 @@ impl State {
                 return Err(Defect::Time);
             }
         }
-        // Newer formats refuse only a time in the last possible second, because a ctime could not rise from there.
+        // In newer formats, a time is too late only in the last possible second, from which a ctime could not rise.
         let is_late = if demands_order { change.time > latest } else { change.time.seconds == i64::MAX };
         if is_late || change.time.nanos >= NANOS_PER_SECOND {
             return Err(Defect::Time);

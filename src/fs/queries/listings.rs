@@ -115,8 +115,8 @@ impl State {
         Some(LockedFile { ino, paths, names, locks: entries })
     }
 
-    /// Find whether an inode has a path through the directory `under`, and some of its paths, beginning with the first
-    /// such path. Every inode is within itself and within the root, even without a name.
+    /// Find whether an inode has a path through the directory `under`, and some of those paths. Every
+    /// inode is within itself and within the root, even without a name.
     fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
         let are_all_within = ino == under || under == Ino::ROOT;
         let mut found = PathsWithin { is_within: are_all_within, paths: Vec::new() };

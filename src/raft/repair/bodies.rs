@@ -345,7 +345,8 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
     }
 }
 
-/// Returns whether a repair of this body may begin now. If so, no further one may begin for [`REPAIR_AGAIN_AFTER`].
+/// Returns whether a repair of this body may begin now. If so, no further one may begin for [`REPAIR_AGAIN_AFTER`],
+/// unless this one succeeds.
 fn begin_attempt(recent: &mut BTreeMap<u64, Instant>, index: LogIndex, now: Instant) -> bool {
     recent.retain(|_, until| *until > now);
     if recent.len() >= REPAIRING_MAX || recent.contains_key(&index.0) {
