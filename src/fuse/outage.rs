@@ -5,9 +5,10 @@
 //! the directory above the mount point. So the mount remembers the capacity, and the attributes of its root. During an
 //! outage, [`operations::waiting`](crate::operations::waiting) replies with these *last known* answers.
 //!
-//! The kernel also checks permissions by those attributes, although the permissions may have changed. So a thread that
-//! gets the last known attributes of a directory is marked as *unchecked* there. At the thread's next lookup or listing
-//! in that directory, the mount checks the permissions again, once the majority is back.
+//! The kernel also uses the last known attributes of the root to check whether a thread may enter the root, although
+//! the permissions may have changed. So a thread that gets these attributes is marked as *unchecked* in that directory.
+//! The thread's next lookup or listing there waits for the majority, and the mount then checks the permissions again.
+//! The same holds for the root of a bind mount, which can be any directory of the tree.
 
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;
@@ -24,8 +25,8 @@ use tokio::sync::watch;
 
 /// The capacity is remembered by inode, because it differs below a quota. This is the limit on the number of inodes.
 const CAPACITIES_MAX: usize = 1024;
-/// How long a thread stays marked as unchecked. The time is long, because the thread may wait through the whole outage
-/// before its lookup arrives: the kernel may first need an ACL, which needs the majority.
+/// How long a thread stays marked as unchecked. The mark must last until the thread's lookup arrives, which may be only
+/// after the outage: before the lookup, the kernel may ask for the directory's ACL, and that needs the majority.
 const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// If a thread sends a request within this time after a last known answer, both belong to one run of a tool like `df`.
 const TOOL_RUN_TIME: Duration = Duration::from_secs(1);
@@ -46,7 +47,8 @@ pub struct Outage {
     is_on: watch::Sender<bool>,
     /// Held by the task that finds out whether there is a majority, so that only one such task runs.
     probing: Arc<tokio::sync::Mutex<()>>,
-    /// The attributes of the root at the start of the mount, in case the kernel has never asked for them.
+    /// The attributes of the root at the start of the mount. Newer ones are not kept here, but in the mount's record of
+    /// the kernel's inodes. These serve only while that record lacks the root.
     first_root: OnceLock<Attributes>,
     root_xattrs: Mutex<HashMap<RootXattr, Result<Bytes, Errno>>>,
     /// The answers to `statfs`: the capacity of the disks, and the used space with the quota.
@@ -118,8 +120,9 @@ impl Outage {
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
     }
 
-    /// Record that this thread has got a last known answer. Before such an answer, a call normally waits a while for a
-    /// current one. A tool such as `df` makes several calls, and this record spares its further calls that wait.
+    /// Record that this thread has got a last known answer. A call normally gets such an answer only after it has
+    /// waited a while for the cluster. A tool such as `df` makes several calls, and with this record only the first
+    /// one waits.
     pub fn note_answered(&self, tid: u32) {
         self.answered.lock().insert(tid, (), Instant::now() + TOOL_RUN_TIME);
     }

@@ -13,8 +13,8 @@
 //!
 //! * [`Call::ino`], if the request may also concern a snapshot. Outside a task, `self.mounted.ino` does the same;
 //! * [`Call::live_ino`], which fails with `EROFS` for an inode in a snapshot;
-//! * [`Call::ino_to_change`], which fails likewise. But if a program changes the directory `.snapshots` itself, this
-//!   creates a real directory in its place.
+//! * [`Call::ino_to_change`], which fails likewise, except for `.snapshots`, the made-up directory that lists the
+//!   snapshots. A program that changes `.snapshots` takes it for its own directory, so a real one is created instead.
 //!
 //! Invariants:
 //!
@@ -76,44 +76,46 @@ impl Adapter {
             return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
         }
         let wait = sleep && mode != LockMode::Unlock;
-        // The operation sets `is_claimed` later, if the mount can grant the lock without asking the cluster.
+        // `is_claimed` says that the mount keeps the lock itself, instead of the cluster. The operation decides that.
         let lock = LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false };
         self.lock(request, lock, reply);
     }
 
-    /// `mknod`, `mkdir` and `symlink`. `node` says what to create; it is an error if the type in a `mknod` is invalid.
+    /// `mknod`, `mkdir` and `symlink`. `to_create` is an error if the file type in a `mknod` is invalid.
     fn make(
         &self,
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: CreateMode,
-        node: Result<NewNode, Errno>,
+        to_create: Result<NewNode, Errno>,
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        // The kernel allows a directory only one name, so the mount tracks where the kernel has found each directory.
-        // The route gives the reply that information.
+        // If another mount moves a directory, the kernel must move the directory in its cache too, which can fail. To
+        // handle that, the mount records under which parent each reply has shown a directory. `route` has that parent.
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            let is_directory = node == Ok(NewNode::Directory);
+            let is_directory = to_create == Ok(NewNode::Directory);
             return self.run_replayed(request, reply, move |replayed| async move {
                 replayed.make(parent, &name, is_directory).await
             });
         }
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let parent = call.ino_to_change(parent).await?;
-            call.make(parent, &name, node?, mode).await
+            call.make(parent, &name, to_create?, mode).await
         });
     }
 
-    /// `fsync` and `fsyncdir`. Only write-behind gives them work to do: without it, every completed write is durable.
+    /// `fsync` and `fsyncdir`. They wait for the changes that write-behind has queued, and fail if changes were lost.
     ///
-    /// In that case the reply is `ENOSYS`, which the kernel takes for a success, and it never asks again. At an `fsync`
-    /// the kernel still writes mapped pages back, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
+    /// Without write-behind, every completed write is durable. The reply is then `ENOSYS`, which the kernel takes for a
+    /// success, and it never asks again. At an `fsync` the kernel still writes mapped pages back, and reports their
+    /// errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
-        // Losses are tracked if this mount writes behind, or if an earlier mount at its path has.
+        // An earlier mount at this path may have queued or lost changes of the caller too. `losses` is `Some` if this
+        // mount writes behind, or if such an earlier mount has.
         let involves_write_behind = self.mounted.fencing.losses().is_some();
         if !involves_write_behind {
             return reply.error(Errno::ENOSYS);
@@ -416,8 +418,9 @@ impl Filesystem for Adapter {
         let turn = self.turn_to_read(size);
         self.run(request, NO_DATA, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
-            // The mount must know of a page read from its arrival on. So record it before the task begins, which may
-            // have to wait for its turn.
+            // The kernel locks a page until the reply to its read. A notification that drops the page would block, so
+            // it first waits for the page reads that are recorded here. Record this one now, because its task may have
+            // to wait for its turn.
             let mut page_read = None;
             if is_page_read {
                 call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
@@ -521,9 +524,10 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
-        // The *refresher* is a thread of the mount that calls `statx` on a file to make the kernel accept a smaller
-        // size, while other requests wait for that. Those requests may have used up the limit of requests in flight. So
-        // the refresher gets its reply without a task, from attributes that were stored for it.
+        // Only a reply can lower the kernel's size of a file. So when a file has shrunk, a thread of the mount, the
+        // *refresher*, calls `statx` on the file, and the requests of programs wait until it is done. These waiting
+        // requests may use up the limit of requests in flight, and then no task could start. So the refresher gets its
+        // reply without a task, from attributes that were stored for it.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
             let ino = self.mounted.ino(inode);
             let stored = self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).unwrap_or(None);
@@ -575,7 +579,8 @@ impl Filesystem for Adapter {
         };
         let handle = handle.map(|handle| handle.0);
         // With `kill_suid_gid`, the kernel asks to clear the setuid and setgid bits. It sets that flag for every change
-        // of the owner or group. In that case the flag is ignored, and the state machine decides which bits to clear.
+        // of the owner or group too. But for such a change, the state machine already clears the bits by a rule of its
+        // own, so the mount need not ask for that.
         let sets_owner = uid.is_some() || gid.is_some();
         let keeps_setuid = !kill_suid_gid || sets_owner;
         self.run_change(request, NO_DATA, reply, move |call| async move {
@@ -627,10 +632,13 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // A `chown` or `truncate` clears a file's capabilities and setuid bits, except when overlayfs is copying the
-        // file to its upper layer. The mount tells the two apart by this request, which the kernel sends only before a
-        // real `chown` or `truncate`. So remove the record that would mark the next change as part of a copy (see
-        // `operations::privileges`). The task cannot do that: it may fail to start, and the kernel ignores the error.
+        // A `chown` or `truncate` clears a file's *privileges*: its capabilities and setuid bits. But when overlayfs
+        // copies a file to its upper layer, it sets the privileges before the size and the owner, and must lose none.
+        // So the mount records the thread that has just set privileges, and takes that thread's next change for a part
+        // of such a copy (see `operations::privileges`).
+        //
+        // The kernel reads the capabilities only before a real `chown` or `truncate`, so this request removes the
+        // record. Do that outside the task: if the task failed to start, the kernel would still make the change.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }

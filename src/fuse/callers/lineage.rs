@@ -39,9 +39,9 @@ impl Lineage {
         self.0.as_ref()?.first()
     }
 
-    /// Whether the caller may rely on a lock that the process `pid` has held from the time `since`. That is so if the
-    /// caller is that holder, or descends from it through a child that the holder has started under the lock. A caller
-    /// that cannot be identified may rely on any lock.
+    /// Whether the caller may *stem from* the process `pid`, which has held a lock from the time `since`, and so may
+    /// rely on that lock. That is so if the caller is that holder, or descends from it through a child that the holder
+    /// has started under the lock. A caller that cannot be identified may stem from any holder.
     pub fn may_stem_from(&self, pid: u32, since: Ticks) -> bool {
         let Some(processes) = &self.0 else { return true };
         // A process that has started after `since` has only reused the holder's id.
@@ -68,9 +68,10 @@ impl Lineage {
         guards.any(|guard| match proc::living_name(guard.pid) {
             Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
             Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
-            // The guard has ended. A guard ends normally only after all other processes with its SID (the id that
-            // setsid(2) assigns) have ended. So if the caller still runs with that SID, the guard was killed, and no
-            // longer protects the lock. The line `NSsid:` in `/proc` has the caller's present SID.
+            // The guard has ended, and another process may have its id. It has either ended normally, or was killed and
+            // no longer protects the lock. A normal end comes only after all other processes with the guard's SID (the
+            // id that setsid(2) assigns) have ended. So the guard was killed if the caller still runs with that SID.
+            // The line `NSsid:` in `/proc` has the caller's present SID.
             _ => proc::number(caller.pid, "NSsid:") == Some(guard.sid),
         })
     }

@@ -7,12 +7,13 @@
 //! * processes that it has started by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
 //! * processes that it has started through `su` or `sudo`.
 //!
-//! The *head* of a SID is its oldest known process. To find a caller's program, the mount goes from the caller to the
-//! head of its SID. If that head is a helper, the mount continues in the same way from the head's parent.
+//! One process stands for each SID, its *head*. That is the SID's *leader*, whose process id equals the SID. If the
+//! leader has ended, it is the oldest ancestor that has the SID. To find a caller's program, the mount goes from the
+//! caller to the head of its SID. If that head is a helper, the mount continues in the same way from the head's parent.
 //!
 //! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
-//! loss would refuse all the later ones. Different cgroups only show that two programs have nothing to do with each
-//! other.
+//! loss would refuse all the later ones. The mount uses a program's cgroup only to spare it: a service in another
+//! cgroup has nothing to do with the programs that have lost changes.
 
 use super::UNKNOWN_THREAD;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
@@ -40,7 +41,7 @@ impl Program {
         let callers_head = Process::of_thread(tid).map(head_of_sid);
         let heads = std::iter::successors(callers_head, |head| parent_of_helper(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
-        // The program's cgroup is that of its first process. If that is unknown, the root cgroup stands in.
+        // The program began with its last head, so take that head's cgroup. If it is unknown, use the root cgroup.
         let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup::is_service(&cgroup);
         Program { heads, cgroup: xxh3_64(cgroup.as_bytes()), is_service }
@@ -56,8 +57,8 @@ impl Program {
         self.heads.iter().map(|head| head.sid)
     }
 
-    /// The caller's SID, if the SID's leader still runs. (The leader is the process whose id equals the SID.) All
-    /// threads with that SID then have the same head, and so the same program.
+    /// The caller's SID, if the SID's leader still runs. All threads with that SID then have the same head, and so the
+    /// same program.
     pub fn sid_with_leader(&self) -> Option<u32> {
         let head = self.heads.first()?;
         // An id of 0 stands for a process outside the mount's pid namespace, so two such ids need not be one process.
@@ -70,12 +71,11 @@ impl Program {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether one of the program's SIDs may have existed at the time `at`. Only the SIDs for which `counts` is true
-    /// are considered. The result is always true for a caller that cannot be identified, and never for a worker of the
-    /// kernel.
-    pub fn may_have_run(&self, at: Ticks, counts: impl Fn(u32) -> bool) -> bool {
+    /// Whether the program may have existed at the time `at`, under one of the SIDs that `is_wanted_sid` selects. The
+    /// result is always true for a caller that cannot be identified, and never for a worker of the kernel.
+    pub fn may_have_run(&self, at: Ticks, is_wanted_sid: impl Fn(u32) -> bool) -> bool {
         let is_unidentified = self.heads.is_empty();
-        let has_run = |head: &Process| head.started <= at && counts(head.sid) && !head.is_kernel_worker();
+        let has_run = |head: &Process| head.started <= at && is_wanted_sid(head.sid) && !head.is_kernel_worker();
         is_unidentified || self.heads.iter().any(has_run)
     }
 }

@@ -65,7 +65,7 @@ impl Closes {
     }
 
     /// Before a rename of this file, wait a short time until its close is reported. If the report came after the
-    /// rename, watchers would get two events for the new name, and might process the file twice.
+    /// rename, watchers would get both the rename and the close under the new name, and might process the file twice.
     pub async fn before_rename(&self, ino: Ino) {
         let mut unreported = self.shared.unreported.subscribe();
         if unreported.borrow().contains(&ino) {
@@ -77,22 +77,23 @@ impl Closes {
 
 /// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
-    // The schedule: each report moves `due` on by one `INTERVAL`, and may be sent up to `AHEAD_MAX` before `due`. So
-    // after a quiet time, reports go at once until `due` is `AHEAD_MAX` in the future.
-    let mut due = Instant::now();
+    // `slot` is when the latest report would be sent if reports were `INTERVAL` apart. A report may be sent up to
+    // `AHEAD_MAX` before its slot. So after a quiet time, the first 30 reports go at once, with slots from 0.1 s to 3 s
+    // in the future. The 31st has its slot at 3.1 s, and waits for 0.1 s.
+    let mut slot = Instant::now();
     while let Some(first) = closed.recv().await {
-        // After a refusal, this report must wait for `UNSUPPORTED_TIME`. `AHEAD_MAX` is added, because the report is
-        // sent that much before `due`.
+        // If the cluster has refused the last report, put the slot so far ahead that this report waits for at least
+        // `UNSUPPORTED_TIME`.
         let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
         let pause = if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
-        due = due.max(Instant::now()) + pause;
+        slot = slot.max(Instant::now()) + pause;
 
-        // If this report is too far ahead, wait. A rename that needs a report ends the wait.
-        if due > Instant::now() + AHEAD_MAX {
-            let is_urgent = timeout_at(due - AHEAD_MAX, shared.urgent.notified()).await.is_ok();
+        // Wait until the slot is near enough. A rename that needs a report ends the wait.
+        if slot > Instant::now() + AHEAD_MAX {
+            let is_urgent = timeout_at(slot - AHEAD_MAX, shared.urgent.notified()).await.is_ok();
             if is_urgent {
                 // A program that renames its files probably does so again. Permit a new burst for its next closes.
-                due = Instant::now();
+                slot = Instant::now();
             }
         }
 

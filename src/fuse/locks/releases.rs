@@ -1,12 +1,14 @@
 //! Which locks a close ends, and the releases that are in progress.
 //!
-//! The kernel reports a close twice: with `flush` for each descriptor, and with `release` when the last descriptor of
-//! an open file, or *handle*, is closed. Each report ends some locks. The functions here return the *owners* of these
-//! locks, which are the kernel's numbers for a process or an open file.
+//! The kernel reports a close twice. It sends the request `flush` for each descriptor ([`LockTable::flushed`]), and the
+//! request `release` for the last descriptor of an open file, or *handle* ([`LockTable::released`]). Each request ends
+//! some locks. These two functions remove those locks from the mount's table, and return their *owners*, which are the
+//! kernel's numbers for a process or an open file.
 //!
-//! The caller *releases* each owner: it sends a command in the background that ends the owner's locks on the inode, and
-//! then calls [`LockTable::release_ended`]. Until then, new lock requests on the inode wait, so that they do not
-//! conflict with the locks of the closed file.
+//! The cluster still has the locks then. So the mount *releases* each owner: it sends a command in the background that
+//! ends the owner's locks on the inode, and then calls [`LockTable::release_ended`]. Below, "a release" is this step,
+//! and not the kernel's request. During a release, new lock requests on the inode wait, so that they do not conflict
+//! with the locks of the closed file.
 
 use super::{LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
@@ -63,6 +65,7 @@ impl LockTable {
         let entries = state.entries.get_mut(&ino).map(Vec::as_mut_slice).unwrap_or_default();
         let mut owners = Vec::new();
         for entry in entries.iter_mut().filter(|entry| is_closed(&entry.requester)) {
+            // `take` empties the granted ranges, and returns whether there were any.
             let had_grants = entry.granted.take();
             if had_grants {
                 owners.push(entry.requester.owner);
@@ -89,7 +92,8 @@ impl LockTable {
         self.state.lock().releasing.contains_key(&ino)
     }
 
-    /// A release on the inode is in progress until [`LockTable::release_ended`].
+    /// Count a release as in progress until [`LockTable::release_ended`]. This is for undoing the lock request of a
+    /// killed thread. The functions for a close count their releases themselves.
     pub fn release_started(&self, ino: Ino) {
         self.state.lock().release_started(ino, 1);
     }

@@ -131,10 +131,9 @@ pub fn parse_device(text: &str) -> Option<(u32, u32)> {
 /// Each is a path from the root of that file system. For example, if the file system is mounted at `/srv`, a mount at
 /// `/srv/a/b` gives `/a/b`.
 ///
-/// After `chroot`, the table may lack the mount on which another one is mounted. It is then unknown which file system
-/// has that mount point. The result includes it to be safe, but only as its last name: `b`.
-///
-/// If `device` is `None` because it is unknown, the result has only these last names.
+/// After `chroot`, the table may list a mount without its parent, the mount that contains its mount point. It is then
+/// unknown whether the mount point is in the file system with this device. The result includes the mount point to be
+/// safe, but only as its last name: `b`. If `device` is `None` because it is unknown, the result has only such names.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
     let mounts: HashMap<u32, MountInfo> =
         MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();

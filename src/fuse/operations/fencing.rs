@@ -4,23 +4,30 @@
 //! partition ends the session. Another machine takes the lock. When the network is back, the mount opens a new session,
 //! and the program's next write to `db` must fail.
 //!
-//! Programs lock one file and change others. So while any program of this mount holds a lock, each change of any file
-//! is sent for one session only. If that session has ended, the mount checks whether the caller is a
-//! [*holder*](crate::fencing::holders): a process that relies on a lock of that session. If so, the change fails.
-//! Otherwise it is sent again for the next session. That check reads `/proc`, but only while a lost lock exists.
+//! As here, programs often lock one file and change others, so a change of any file may rely on a lock. Therefore,
+//! while any program of this mount holds a lock, the mount binds every change to the current session: the cluster
+//! refuses the change if that session has ended. The mount then checks whether the caller is a
+//! [*holder*](crate::fencing::holders): a process that relies on a lock of the ended session. If so, the change fails.
+//! Otherwise it is sent again, bound to the next session. That check reads `/proc`, but only while a lost lock exists.
 //!
 //! A *handle* is an open file. The *pages* of a file are its mapped memory, which the kernel writes back later, without
 //! naming a process. So the mount records the *mappers* of each file: the processes that may store in its pages.
 //!
+//! What the mount refuses is *fenced*:
+//!
 //! | fenced | until |
 //! |---|---|
-//! | the changes of a holder | it has unlocked or closed the locked file |
-//! | the handles that a holder had open, unless they get a new lock | they are closed |
-//! | the pages of a file that a holder [has mapped](crate::fencing::open_files), and new locks on that file | it has unmapped and closed that file |
+//! | the changes of a holder | the holder has unlocked or closed the locked file |
+//! | the handles that a holder had open, unless they get a new lock | these handles are closed |
+//! | the pages of a file that a holder [has mapped](crate::fencing::open_files), and new locks on that file | the holder has unmapped and closed that file |
 //! | the pages of a command that `keelfs lock` kills | the command has ended |
 //!
-//! The lock of `keelfs lock` has a session of its own, which may end while the mount's session lives on. `keelfs lock`
-//! then kills its command. Only the command's pages need a check here: a mount sends no change for a killed caller.
+//! `keelfs lock` runs a command under a lock. That lock has a session of its own, which may end while the mount's
+//! session lives on. `keelfs lock` then kills the command, and a mount sends no change for a killed caller. But the
+//! kernel still writes back the command's pages, so these need a check here.
+//!
+//! Write-behind causes a second kind of loss: of the changes that were still queued when the session ended. Programs
+//! with such [lost changes](crate::fencing::losses) are fenced too, mostly by the proxy.
 
 use super::call::Call;
 use crate::abi::errno::{CallKind, of_failure};
@@ -36,8 +43,9 @@ use keelfs_fs::{Command, Harm, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
-/// How long the mount may read `/proc` to identify the mappers of a file. This is shorter than the limit for other
-/// callers, [`IDENTIFY_TIME`], because every `execve` waits until the pages of its process are written back.
+/// How long the mount may read `/proc` to identify the mappers of a file. Reading about a process blocks while that
+/// process is in `execve`, and `execve` in turn waits until the pages of the process are written back. Only this limit
+/// ends such a mutual wait, so it is shorter than the limit for other callers, [`IDENTIFY_TIME`].
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
 /// How long the kernel may still use a file after it has sent the request `release` for it.
 const RELEASE_TIME: Duration = Duration::from_millis(50);
@@ -53,7 +61,8 @@ pub(super) struct OpenHandle {
 
 /// Why one try to write pages back has failed.
 pub(super) enum PagesError {
-    /// The session ended after the pages were checked. The next try checks them for the next session.
+    /// The pages were not fenced, but the session ended before the cluster got them. Their mappers may have lost a lock
+    /// with that session, so the next try must check the pages again.
     CheckOutdated,
     Failed(Failure),
 }
@@ -87,8 +96,8 @@ impl Permit {
 impl Call {
     /// Check that the caller may make a change, and return in which session. `through`: the open file that it uses.
     ///
-    /// This does not check whether this mount's write-behind has lost earlier changes of the caller. The proxy checks
-    /// that itself, because such a loss can still happen while the change waits in its queue.
+    /// If this mount uses write-behind, the proxy checks whether the caller has lost queued changes. A check here would
+    /// be too early, because the loss can still happen while the new change waits in the queue.
     pub(super) async fn may_write(&self, through: Option<OpenHandle>) -> Result<Permit, Failure> {
         let fencing = &self.mounted.fencing;
         self.check_inherited_losses().await?;
@@ -147,8 +156,9 @@ impl Call {
                 (Err(Failure::Refused(Refusal::SessionEnded)), Permit::SessionOfLocks(_)) => {
                     return Err(self.fail_for_lost_lock());
                 }
-                // The change was not made under locks of the session. If the proxy has left that session, check the
-                // caller for the next one. Otherwise a retry would use the same session, so the refusal is returned.
+                // `session` has ended, but the change was not made through a handle with locks. If the proxy has
+                // noticed the end, start over: `may_write` then checks whether the caller has lost a lock. Otherwise
+                // the next try would be bound to `session` again, so the last arm returns the refusal.
                 (Err(Failure::Refused(Refusal::SessionEnded)), _) if self.proxy().live_session() != session => {}
                 (outcome, _) => return outcome,
             }
@@ -169,7 +179,7 @@ impl Call {
     }
 
     /// Fails if an earlier mount at this path used write-behind, and has lost changes of the caller. If this mount uses
-    /// write-behind too, its proxy makes that check.
+    /// write-behind too, nothing is checked here, because its proxy checks the losses of both mounts.
     async fn check_inherited_losses(&self) -> Result<(), Failure> {
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         if self.mounted.writes_behind() {
@@ -189,8 +199,8 @@ impl Call {
     }
 
     /// A call through this handle has failed with `errno`. If the cluster has deleted the open file, record that the
-    /// caller has lost changes. The cluster deletes an open file only if the file has no name, and the session in which
-    /// it was opened has ended.
+    /// caller has lost changes: whatever it has written to the file is gone. An open file without a name is kept only
+    /// by the session in which it was opened, so the cluster deletes such a file when that session ends.
     pub(super) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
         // A deleted inode causes `ESTALE`. But an alias is a file in a snapshot, where the caller had no changes.
         if errno != Errno::ESTALE || is_alias(ino) {
@@ -229,8 +239,9 @@ impl Call {
         Err(self.fail_for_lost_lock())
     }
 
-    /// Record the mappers of this file that are not known yet, with their ancestors from `/proc`. `reader`: the thread
-    /// that reads pages now, if any.
+    /// Record the new mappers of this file, with their ancestors from `/proc`. The kernel does not report `mmap`, so
+    /// this is called when pages of the file are used. A process counts as a mapper if it has opened the file for
+    /// reading and writing. So does `reader`, if there is one: the thread that now reads pages through such a handle.
     pub(super) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
             let add = move |mounted: &Mounted| {
@@ -252,12 +263,12 @@ impl Call {
         let session = self.proxy().session(deadline).await?;
         self.check_pages(ino, session).await?;
 
-        // The pages of a command that `keelfs lock` kills are refused. The exception is a database's shared index that
-        // this mount has claimed for itself: no other mount uses it, and the other programs of this mount need its
-        // pages.
+        // The pages of a command that `keelfs lock` kills are refused, with one exception. The programs that use a
+        // database such as SQLite share a mapped index file, which their mount *claims*: it locks the file against all
+        // other mounts. So these pages cannot harm another mount, and the other programs of this mount need them.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
-        // The *guard* of a mapper is the process of `keelfs lock` under which it runs.
+        // The *guard* of a mapper is the process of `keelfs lock` under which it runs. It is *lost* with its lock.
         let has_lost_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
 
         // The proxy calls `has_lost_guard` before it sends the pages, and stops sending them once that is true.
@@ -315,7 +326,8 @@ impl Mounted {
         found.map(|holder| holder.ino)
     }
 
-    /// The kernel has released a handle, so remove its records.
+    /// The kernel has released a handle. Remove the record of the handle, and those of the holders whose locks on this
+    /// file have ended.
     pub fn remove_open_file(&self, ino: Ino, handle: u64) {
         self.fencing.remove_former_holders(ino);
         let has_failed_write_back = self.fencing.open_files().released(ino, handle);

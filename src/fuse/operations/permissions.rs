@@ -25,13 +25,14 @@ pub const NOBODY: u32 = u32::MAX;
 pub const ACCESS_LIST: &str = "system.posix_acl_access";
 
 impl Call {
-    /// The caller is about to get these attributes. If they are those of a directory with new permissions, the kernel
-    /// may discard them, and permit a search by the old ones. So record that the caller's next lookup there must be
-    /// checked.
+    /// The caller is about to get these attributes. If they are those of a directory with new permissions, record that
+    /// the mount must check the caller's next lookup in that directory.
     ///
-    /// The kernel asks for a directory's attributes to check a search, so the mount checks only a lookup that follows
-    /// a reply with them. Checking all lookups would break overlayfs, which repeats lookups in its layers with the id
-    /// of a user who may have no access to the layer.
+    /// Before a lookup, the kernel checks the permission to *search* the directory (the bit `x`), and asks for the
+    /// directory's attributes to do so. If it discards the reply, it permits the lookup by the old permissions.
+    ///
+    /// The mount must not simply check all lookups. overlayfs repeats lookups in its layers without the kernel's check,
+    /// and with the id of a user who may have no access to the layer. A check by the mount would refuse those lookups.
     pub fn note_recheck(&self, inode: &Attributes) {
         if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
             return;
@@ -44,11 +45,12 @@ impl Call {
         }
     }
 
-    /// Check the permission to search this directory, if the kernel may have checked it with old attributes: either
-    /// with the last known ones [during an outage](super::waiting), or as [`Call::note_recheck`] has recorded.
+    /// Check the permission to search this directory, if the kernel may have checked it with old attributes. That is so
+    /// if the caller has got the last known attributes [during an outage](super::waiting), or has a record from
+    /// [`Call::note_recheck`].
     ///
-    /// The record is removed only after the check has passed. If the lookup of a known name fails, Linux 6.1 repeats
-    /// the lookup without checking the permission again (`fuse_dentry_revalidate`), so the repetition must fail too.
+    /// The caller stays due for this check until it has passed. If the lookup of a name in the kernel's cache fails,
+    /// Linux 6.1 repeats the lookup without a new check (`fuse_dentry_revalidate`), and the repetition must fail too.
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
         let kernel = &self.mounted.kernel;
         let uid = self.credentials.uid;
@@ -100,7 +102,8 @@ impl Call {
             if is_forbidden {
                 return Err(Errno::EPERM);
             }
-            // A mount point cannot be removed or renamed. One with this name counts unless it is in another directory.
+            // A mount point cannot be removed or renamed. So fail if a mount point has this name, unless that mount
+            // point is certainly in another directory.
             let name = OsStr::from_bytes(at.name.as_bytes());
             for point in mount_points.iter().filter(|point| point.ends_with(name)) {
                 if !self.is_elsewhere(point, ino).await {
@@ -111,7 +114,8 @@ impl Call {
         Ok(())
     }
 
-    /// Whether the parent of this path is certainly not `directory`. The path begins at the root of the mount.
+    /// Whether the parent of this mount point is certainly not `directory`. An absolute `path` begins at the root of
+    /// this mount. A relative one is only the name of a mount point whose directory is unknown.
     async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
         let Some(parent) = path.parent().filter(|_| path.is_absolute()) else { return false };
         let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
@@ -120,8 +124,11 @@ impl Call {
         self.ask_for_change(ask::resolve(&parent_in_tree)).await.is_ok_and(|found| found.ino != directory)
     }
 
-    /// As [`Call::check_owner`], but root must have the capability too, unless its capabilities cannot be read. This is
-    /// for changes that the kernel does not reserve for the owner, so that it has not checked that capability.
+    /// `EPERM` unless the caller owns the file, or has the capability `CAP_FOWNER`. Root whose capabilities cannot be
+    /// read passes too.
+    ///
+    /// [`Call::check_owner`] lets root pass in any case, because the kernel has already checked root's capability. This
+    /// function is for changes that only keelfs reserves for the owner, so that the kernel has not made that check.
     pub(super) fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
         let is_owner = self.credentials.uid == file.uid
             || rights::may_act_as_owner(self.tid, self.credentials, file)
@@ -218,18 +225,21 @@ impl Call {
     /// that it saw at the name, but another mount may have replaced that file since.
     ///
     /// If the caller may not, the error is `ESTALE`, which makes the kernel look up the name and check again. The
-    /// kernel does so only once, so stale attributes must not cause that error. The first check uses the connected
-    /// node's own state, which may be stale. So if that check fails, the mount repeats it with linearizable queries.
+    /// kernel does so only once, so stale attributes must not cause that error.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {
             return Ok(());
         }
+
+        // First use the state of the connected node as it is, which may be stale.
         let peeked = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
         let peeked = peeked.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
         if !is_restricted(&peeked, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }
+
+        // The removal seems forbidden, and no capability permits it. Confirm that with linearizable queries.
         let directory = self.ask_for_change(ask::attributes(directory)).await?;
         let file = self.ask_for_change(ask::attributes(file.ino)).await?;
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }

@@ -2,13 +2,14 @@
 //! a system call that repeats the change. The process executes the call on the mount, and so the kernel raises inotify
 //! events.
 //!
-//! A thread of the mount could not do this: while it waited for a reply of its own process, it could never be killed.
-//! So this is a separate process, which does not have the FUSE device open.
+//! This is a separate process, which does not have the FUSE device open. Suppose that a thread of the mount made the
+//! calls, and the mount was killed during one. The thread would wait for its reply until the device is closed, and the
+//! device would stay open until the thread has ended.
 //!
-//! The mount answers the calls without changing anything, but on any other file system they would make real changes.
+//! The mount answers the calls without changing anything. But the process keeps nothing open between calls, so that the
+//! mount can be unmounted. The mount point may then lead to another file system, where a call would make a real change.
 //! So before each call, the process makes a *probe*: it looks up a special name. Only the mount that has started the
-//! process answers that lookup with [`PROBE_ERROR`]. The paths of the calls may not leave that mount either. Nothing
-//! stays open between calls, so that the mount can be unmounted.
+//! process answers that lookup with [`PROBE_ERROR`]. The paths of the calls may not leave that mount either.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
@@ -25,8 +26,8 @@ use std::path::Path;
 pub const PROBE: &str = ".keelfs-replay";
 /// The mount's answer to the probe of its replay process. No other lookup fails with this error.
 pub const PROBE_ERROR: i32 = libc::EDOM;
-/// The result of a call whose probe has failed: the mount is no longer at the mount point, or it does not recognize
-/// this process because it cannot see process ids.
+/// The result of a call whose probe has failed. Either the mount is no longer at the mount point, or the kernel's
+/// requests do not show it the id of this process, by which it recognizes the probe.
 pub const NOT_THE_MOUNT: i32 = libc::ENODEV;
 
 const WITHIN_THE_MOUNT: ResolveFlags =

@@ -54,10 +54,10 @@ impl ReplayProcess {
         let answered = timeout(CALL_TIME, self.calls.read_line(&mut result)).await;
         answered.map_err(|_| Error::other("it does not answer"))??;
 
-        // If the call has caused a `setattr` request, the mount has noted the inode. The reply to that request is
-        // *unconditional*: the kernel accepts it even after a newer reply. So the mount holds back replies that have a
-        // larger size. Now the call has returned, so the kernel has processed the unconditional reply, and the other
-        // replies may be sent.
+        // A call that sets a file's times causes a `setattr` request. The reply to that request is *unconditional*: the
+        // kernel takes the size in it even after a newer reply. If the file has grown meanwhile, its old size would
+        // come back. So the mount holds back the replies with a larger size until the kernel has processed the
+        // unconditional one. That has happened now, because the call has returned.
         if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }

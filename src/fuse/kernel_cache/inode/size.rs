@@ -1,22 +1,27 @@
 //! Which sizes the kernel's *copy* of a file's attributes may have, and how the mount brings it the newest size.
 //!
-//! `SEEK_END` and reads of cached pages take the size from the copy. A reply should update the copy, but it is *in
-//! flight* until its thread, the *caller*, runs again. The kernel then [discards](super) the reply if anything else has
-//! updated the copy since the request began: a write, another reply, or a *notification*, which the mount sends without
-//! a request. So the mount keeps a lower and an upper bound of the size in the copy, and does not rely on the reply:
+//! For `SEEK_END`, and to read cached pages, the kernel asks the mount for the attributes, but then takes the size from
+//! the copy. The mount's reply updates the copy only when the thread that has asked, the *caller*, runs again. Until
+//! then the reply is *in flight*. And the kernel [discards](super) the reply if anything else has updated the copy
+//! since the request began: a write, another reply, or a *notification*, which the mount sends without a request.
+//!
+//! The mount sees neither the copy nor the discards. `self.newest` has the attributes that the copy should have, and
+//! `self.accepted` those that it probably has. The size in the copy is between `self.size.lower_bound` and
+//! `self.size.upper_bound`. The mount gets the newest size into the copy as follows:
 //!
 //! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. Outdated pages
 //!   are dropped first. Otherwise programs would read zeros from the cached page after byte 100.
-//! * If the file has shrunk, no notification can lower the size. A thread of the mount, the
+//! * If the file has shrunk, only a reply can lower the size. In a *refresh*, a thread of the mount, the
 //!   [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
 //! * The kernel never discards an *unconditional* reply, such as that to `chmod`, however late its thread processes it.
 //!   Such a reply would bring an old size back, so replies with another size wait for it.
 //!
 //! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send.
 //!
-//! Each field of `self.replies` stands for the replies of one kind. `add` records a reply, with the time that its
-//! thread is given to process it. `until(caller)` is `Some` if such a reply to another thread may have been in flight
-//! since the caller's request arrived. `self.accepted` has the attributes that the mount expects in the copy.
+//! The mount cannot see when a thread runs, so it assumes that a reply is in flight for a fixed time: usually the short
+//! [`PROCESS_TIME`], or else the long [`LATE_TIME`]. Each field of [`self.replies`](super::replies::Replies) records
+//! one kind of what may be in flight. On such a field, `add` records a reply with its time. `until(caller)` is `Some`
+//! if a recorded reply to another thread may have been in flight since the caller's request arrived.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -26,8 +31,9 @@ use keelfs_fs::{Attributes, LogIndex};
 use std::time::{Duration, Instant};
 
 impl KernelInode {
-    /// Record a *short read*: the reply to a read of pages has the data of `version`, and ends early, at `end`. The
-    /// kernel lowers its size to `end`. Returns `false` if that would be wrong, because the file has grown since.
+    /// Record a *short read*: a reply that fills cached pages with the data of `version`, but with fewer bytes than
+    /// requested, so that it ends at the offset `end`. The kernel takes `end` for the end of the file, and lowers the
+    /// size in the copy. Returns `false` if that would be wrong, because the file has grown since `version`.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
         // If the reply lowers the size, it updates the copy, and so counts among the replies in flight.
         if end < self.accepted.size {
@@ -39,24 +45,29 @@ impl KernelInode {
     }
 
     /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
+    ///
+    /// This is a choice between the two: a notification reliably drops pages and raises the size, but it makes the
+    /// kernel discard the reply. In the three cases below, the reply cannot be relied on anyway.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         let size = DecisiveAttributes::of(&self.newest).size;
         // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
         let has_grown = is_open && size > self.size.lower_bound;
 
-        // An older reply to another thread may be in flight, with a smaller size. If the kernel accepted that reply, it
-        // would discard this one, and the file would seem too short. That can happen even if the copy has too large a
-        // size now, in which case `prefers_reply` alone would choose to send no notification.
+        // Case 1: an older reply to another thread is in flight, say with the size 100, and the file now has 200 bytes.
+        // The kernel would accept the 100, and then discard the 200. So a notification must discard the older reply.
+        // That holds even if the copy is expected to have 300, so that the file seems to have shrunk.
         let must_discard_older = has_grown && self.replies.outdated.until(caller).is_some();
         let may_seem_shorter = must_discard_older && size < self.accepted.size;
 
-        // If another thread's write or notification is in flight, the kernel may discard this reply anyway, so one more
-        // notification does no harm. It helps by dropping pages or by raising the size, and a seek reads no pages.
+        // Case 2: a notification or the reply to another thread's write is in flight, which may make the kernel discard
+        // this reply. So a further notification does no harm. It helps if it can raise the size, or if the caller may
+        // read outdated pages. A seek reads no pages.
         let may_be_discarded = self.replies.invalidating.until(caller).is_some();
         let notification_helps = may_be_discarded && (has_grown || purpose != Purpose::SeekEnd);
 
-        // While a truncation or an allocation extends the file, the kernel discards all other replies, and `stat` shows
-        // at most the size in the copy. `lower_bound` may count such a discarded reply, so `has_grown` can miss this.
+        // Case 3: a truncation or an allocation is extending the file. Meanwhile the kernel discards all other replies,
+        // and `stat` shows at most the size in the copy. The size must be raised even without `has_grown`, because
+        // `lower_bound` may come from a reply that was discarded. A `stat` has the purpose `Unknown`.
         let is_stat_limited = purpose == Purpose::Unknown && self.is_resizing(caller);
 
         let is_reply_unreliable = may_seem_shorter || notification_helps || is_stat_limited;
@@ -74,13 +85,14 @@ impl KernelInode {
         })
     }
 
-    /// Whether the reply should be sent without a notification, which would make the kernel discard it. That is so if
-    /// the caller needs something that only a reply can bring, such as a smaller size, and no outdated page will
-    /// remain.
+    /// Whether to send the reply alone, because a notification would make the kernel discard the reply. That is so if
+    /// the caller needs something that only a reply can bring, such as a smaller size. The caller must also find no
+    /// outdated page afterwards, unless it only seeks.
     fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
         let size = DecisiveAttributes::of(&self.newest).size;
         let has_shrunk = size < self.accepted.size;
-        // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
+        // When the kernel accepts a reply with a new size, it drops the pages by itself. Rely on that only if no reply
+        // to another thread is in flight, which could make the kernel discard this one.
         let reply_drops_pages = size != self.accepted.size && self.replies.all.until(caller).is_none();
         let leaves_no_old_pages = !self.has_outdated_pages() || reply_drops_pages;
         match purpose {
@@ -104,8 +116,8 @@ impl KernelInode {
         self.accepted.size = self.accepted.size.max(min_size);
         self.size.lower_bound = self.size.lower_bound.max(min_size);
         self.size.upper_bound = self.size.upper_bound.max(min_size);
-        // Other replies are delayed for `invalidating`, so it gets the short limit. `all` decides whether outdated
-        // pages may remain, so it gets the long one.
+        // The mount delays replies while anything in `invalidating` is in flight, so that time is short. The time in
+        // `all` is long, because `prefers_reply` would leave outdated pages in the cache if it ended too early.
         self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
     }
@@ -165,12 +177,13 @@ impl KernelInode {
 
     /// Record the end of a refresh. `is_accepted`: the kernel has accepted a reply to the refresher.
     pub fn end_refresh(&mut self, is_accepted: bool, caller: Caller) {
-        // A truncation during the refresh has cleared `refreshing`, so that counts as a failure too.
+        // A refresh also counts as failed if the file was truncated meanwhile. `note_truncation` has then cleared
+        // `refreshing`.
         let refreshing = self.size.refreshing.take();
         let Some(replied) = refreshing.filter(|_| is_accepted) else {
-            // The refresher may still process a reply, after which the kernel discards the replies to all other
-            // threads, including the caller. `until` ignores a caller's own replies, so do not record the
-            // caller's id here.
+            // A reply to the refresher may still be in flight, and make the kernel discard the reply to the caller. So
+            // record it under an unknown thread. Under the caller's id, `until(caller)` would take it for a reply to
+            // the caller itself, and ignore it.
             return self.note_invalidation(0, Caller { tid: UNKNOWN_THREAD, ..caller });
         };
 
@@ -180,8 +193,9 @@ impl KernelInode {
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
         self.note_invalidation(replied.size, caller);
 
-        // Make the replies to writes wait until the caller has used the new size. The reply to an append would
-        // otherwise bring back the size at which that append began.
+        // With the reply to a write, the kernel raises the size in the copy to the end of the write. For an append that
+        // began before the refresh, the kernel has computed that end from the old, larger size. So make the replies to
+        // writes wait until the caller has used the new size. They wait for everything in `protected`.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
 
@@ -191,8 +205,9 @@ impl KernelInode {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
 
-        // The reply needs a notification only if it raises the size. Decide as for a seek, which needs only the size.
-        // If that asks for none, the cached page at the former end may still have to be dropped.
+        // The kernel will accept this reply, so notifications are needed only if the file has grown. Choose them as for
+        // a seek, which also needs only the size. Even if a seek would need none, the cached page in which the file has
+        // ended so far must be dropped: with the larger size, programs would read the zeros after the former end.
         let has_grown = new.size > self.size.lower_bound;
         let update = if has_grown { self.update_before_reply(caller, is_open, Purpose::SeekEnd) } else { None };
         let update = update.or(self.update_before_growth(new.size));
@@ -200,8 +215,8 @@ impl KernelInode {
             self.note_update(update, caller);
         }
 
-        // Record the effect of the reply itself. If the newest permissions differ from those that the request has
-        // found, somebody has changed them since.
+        // Record the effect of the reply itself. `found` already has the permissions that this request has set, so any
+        // difference to the newest permissions is somebody else's change.
         self.note_invalidation(new.size, caller);
         self.has_new_permissions |= DecisiveAttributes::of(found).permissions != new.permissions;
         self.accept(&newest);
