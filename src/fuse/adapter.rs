@@ -4,8 +4,8 @@
 //! fuser has a few threads, its *event loops*, which read the kernel's requests, and call a *handler*
 //! ([`requests`](super::requests)) for each. While all event loops are blocked, `df` hangs, and no process can close a
 //! file or end. So a handler must not panic, and must not wait for the cluster: it passes its work to [`Adapter::run`]
-//! or a variant of it. The only wait there is when [`FUSE_REQUESTS_MAX`] requests are in flight, which bounds the
-//! mount's memory.
+//! or a variant of it. These methods block the event loop only while [`FUSE_REQUESTS_MAX`] requests are in flight,
+//! which bounds the mount's memory.
 //!
 //! Two mount options matter here:
 //!
@@ -53,8 +53,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: every mount must see a write when it returns.
-/// * DO_READDIRPLUS: the mount lets the kernel cache a name only after repeated lookups. So the kernel would look up
-///   each listed name again, although the listing has brought its attributes.
+/// * DO_READDIRPLUS: with it, a listing also does the lookup of each name. But the mount lets the kernel cache a name
+///   only after repeated lookups, so the kernel would look up each listed name again anyway.
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: with it, the kernel would truncate as a part of `open`, and could write mapped pages back
 ///   meanwhile, so truncated bytes could return. Without it, the kernel sends a separate truncation, and holds the
@@ -92,8 +92,8 @@ const BACKGROUND_MAX: u16 = 128;
 pub const NO_DATA: usize = 0;
 /// The size of a listing in bytes, as it counts for the limit of requests in flight.
 const LISTING_BYTES: usize = 32 << 10;
-/// How long a call of the service manager (systemd or init) waits during an outage. That is long enough for a `stat` of
-/// the mount point, which the mount answers with the last known attributes after three seconds.
+/// How long a call of the service manager (systemd or init) waits during an outage. A `stat` of the mount point still
+/// succeeds within this time, because after three seconds the mount answers it with the last known attributes.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The mount as fuser sees it. [`requests`](super::requests) implements fuser's trait `Filesystem` for this type.
@@ -180,11 +180,14 @@ impl Adapter {
 
     /// Record that a request has arrived, and create its context: the caller and the deadline.
     fn call(&self, request: &Request) -> Call {
-        // The mount must know when a thread has processed a reply, and the thread's next request tells it. If the reply
-        // made the kernel move a directory, the node of the next request shows whether the move has succeeded.
+        // The kernel does not report what has become of a reply. The mount infers that from the thread's next request.
+        //
+        // If the last reply has shown a directory in a new parent, the kernel has tried to move the directory in its
+        // cache. The move has succeeded if this request is about that directory (`wire::node` is its FUSE node id).
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
-        // If the reply let the kernel cache a name, the cache time has begun by now. But an asynchronous request does
-        // not prove that: it may be older than the request that got the reply.
+        // If the last reply has let the kernel cache a name, the cache time began when the thread processed that reply.
+        // A new request proves that this has happened. An asynchronous request, such as a read, proves nothing: the
+        // thread may have sent it earlier, and have continued without waiting for it.
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
         {
@@ -299,7 +302,8 @@ impl Adapter {
         let mounted = self.mounted.clone();
         let begun = Begun::new(request, call.arrived);
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
-        // The mount must know when a reply that affects a cached name has been sent. Dropping this guard records that.
+        // If the reply lets the kernel cache a name, the mount's record of that name can expire only after the reply
+        // was sent. Dropping this guard records the sending, even after a panic.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
         // `waits_for` tells the proxy for which caller the work runs. The work is boxed, because each future that wraps
         // it would otherwise hold a copy.
@@ -389,8 +393,9 @@ impl Adapter {
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
-            // The timeout does not limit the wait for the lock. It counts only from the signal, and only for a caller
-            // in another pid namespace, of which the mount cannot see whether it was killed.
+            // After a signal, the work normally ends by itself, and is abandoned only if the caller was killed. The
+            // mount cannot see that for a caller in another pid namespace, and abandons the work of such a caller when
+            // the timeout has passed since the signal. Without a signal, the timeout has no effect.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

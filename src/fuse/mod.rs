@@ -28,10 +28,10 @@
 //!   process, and is atomic. With the mount option `pages`, files that are open only for reading use the page cache,
 //!   and the kernel makes sure before each `read` that it has current attributes.
 //!
-//! Mappings, executed programs, and on most kernels `sendfile`, always use the page cache, and are an exception to the
-//! rule. They show the changes of other mounts only as of the last open or request for attributes. The mount does not
-//! drop these pages when another mount writes, because the write would then wait for the reads of all programs.
-//! [`files::overlay`] describes what else mappings cost.
+//! Mappings, executed programs, and on most kernels `sendfile`, always use the page cache, and are an exception to V1.
+//! They show the changes of other mounts only as of the last open or request for attributes. The mount does not drop
+//! these pages when another mount writes: to drop pages, the kernel waits for those that are being read, so the other
+//! mount's write would wait for the programs here. [`files::overlay`] describes what else mappings cost.
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.21.
 

@@ -55,8 +55,8 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// The major and minor device number of the mount. `at.device` has the same number, but serves only to unmount. So
-    /// that field is `None` if the mount is in another mount namespace, whereas this one is set.
+    /// The major and minor device number of the mount, from the table of mounts. `at.device` cannot replace this field:
+    /// it is `None` for a mount in another mount namespace, so that this process does not unmount it.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The open `/dev/fuse`, which delivers the kernel's requests; `None` after the mount is served or has ended.
@@ -226,26 +226,29 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
 
-    // Only this freshness uses a cache. Whatever a change invalidates in the proxy's cache must also be invalidated in
-    // the kernel's.
+    // Cached answers rely on leases, and only `Linearizable` reads use leases. Whatever a change invalidates in the
+    // proxy's cache must also be invalidated in the kernel's.
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
     }
 
-    // A node may poll the mounts for their open files. The mount owns the proxy, so callbacks hold it only weakly.
+    // A node may ask the mounts for their open files. The mount owns the proxy, so a strong reference to the mount in
+    // the proxy's callback would be a cycle.
     let weak = Arc::downgrade(mounted);
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
 
-    // The mount cannot make the kernel drop a cached name. So another client's change of such a name waits until the
-    // name has expired in the kernel.
+    // The mount cannot safely make the kernel drop a cached name: one notification for that locks the directory, and
+    // the other unmounts file systems (docs/kernel.md). So another client's change of such a name waits until the name
+    // has expired in the kernel.
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
 
-    // The option `write_behind` has a `lifetime`: how long the cluster waits for this mount if it falls silent while it
-    // has delegations. `losses` keeps track of the programs that have queued changes, or have lost some.
+    // The value of the option `write_behind` is a `lifetime`: how long the cluster waits for this mount if the mount
+    // falls silent while it has delegations. After that time, the mount's queued changes may be lost. `losses` records
+    // which programs have queued changes, and so which programs such a loss affects.
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();
         let overlay = mounted.files.overlay().clone();
@@ -257,7 +260,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
         proxy.tell_programs_apart(losses);
     }
 
-    // With this freshness, reads use the possibly old state of the nearest node, but must see the mount's own changes.
+    // `Nearest` reads use the possibly old state of the nearest node, but must see the mount's own changes.
     if options.freshness == Freshness::Nearest {
         proxy.peek_own_changes();
     }

@@ -4,9 +4,10 @@
 //! answers a request from memory, waking the reader takes half of the request's time.
 //!
 //! So the mount looks for a *streak*: requests in a row from one calling thread, each answered from memory. During a
-//! long streak, one reader polls for the next request instead of sleeping. The other readers stay *idle*: they wait on
-//! a condition variable, because the kernel would wake a reader that waits at the device. The streak ends with a
-//! request of another caller, or with a request that cannot be answered at once.
+//! long streak, one reader polls for the next request instead of sleeping. If another reader slept at the device, the
+//! kernel would still wake that reader for each request, and nothing would be saved. So the other readers stay *idle*:
+//! they wait on a condition variable. The streak ends with a request of another caller, or with a request that cannot
+//! be answered at once.
 //!
 //! Polling does not always pay, for example on busy processors. So the mount keeps a *credit* of time: each poll that
 //! finds a request adds to the credit, and each poll in vain subtracts its duration. When the credit is used up,
@@ -27,8 +28,8 @@ const IDLE_TIME: Duration = Duration::from_millis(4);
 const SAVED: Duration = Duration::from_micros(15);
 /// The credit grows no further than this.
 const CREDIT_MAX: Duration = Duration::from_millis(4);
-/// If a poll wastes more time than the credit covers, polling pauses for this many times the excess. So polling costs
-/// 2 % at most.
+/// If a poll wastes more time than the credit covers, polling pauses for this many times the excess. So the net waste
+/// is at most one part in 50 of the time.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -82,7 +83,8 @@ impl Polling {
         // The readers get here one after the other. Each becomes idle, except the last one, which polls.
         if state.idle_readers + 1 < self.readers {
             self.stay_idle(&mut state);
-            // If the streak has only stopped growing, end it now, so that the other idle readers return too.
+            // Either the streak has ended, or it has stalled because the polling reader may be blocked. A stalled
+            // streak must end too, so that all idle readers return to the device.
             return self.end_streak(&mut state);
         }
         drop(state);

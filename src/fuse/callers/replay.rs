@@ -5,9 +5,13 @@
 //! lookup still finds `a`. So during that call, the mount *shows* this one process the name as it was before. The name
 //! leads to the real inode, or to a *placeholder*: an inode that exists only in the kernel.
 //!
-//! The state also says how far the replay has come, because one kind of request must wait for it. When a program calls
-//! `stat` on a directory that another mount has removed, the reply shows that the directory has no links, and the
-//! kernel ends the directory's watches. So that reply waits until the watchers have got the directory's last events.
+//! The state also says how far the replay has come, because one kind of request must wait for it:
+//!
+//! 1. Another mount removes `d/a`, and then the directory `d`, which a program here watches.
+//! 2. Before these removals are replayed, a program calls `stat` on `d`. The reply shows that `d` has no links.
+//! 3. The kernel ends the watches of an inode without links, so the watcher would never learn that `a` was removed.
+//!
+//! So that reply waits until the events up to the removal of `d` are raised.
 
 use super::UNKNOWN_THREAD;
 use keelfs_fs::{FileKind, Ino, Location, LogIndex, Name};
@@ -51,8 +55,8 @@ pub struct ReplayState {
     /// How many inode numbers the placeholders have used up.
     used_numbers: AtomicU64,
     /// The inode for which the current system call has sent a `setattr` request. The kernel accepts the reply to a
-    /// `setattr` even after a newer reply, so newer replies about that inode wait. When the call has returned, the
-    /// mount ends their wait, for which it needs this inode.
+    /// `setattr` even after a newer reply, which could bring an old size back. So the mount holds back replies with a
+    /// larger size for this inode, and lets them go when the system call has returned.
     setattr_inode: Mutex<Option<Ino>>,
     /// The last log entry whose events were raised. `None`: the mount is not following the events.
     replayed: watch::Sender<Option<LogIndex>>,

@@ -1,13 +1,16 @@
 //! Checks of permissions that need a caller's supplementary groups or capabilities.
 //!
 //! A FUSE request contains only the id of the calling thread (`tid`), and one user and group (the `credentials`). So
-//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply. The rights stay *unknown* in two
-//! cases, and each function says what it assumes then:
+//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply. The rights of a request stay
+//! *unknown* in two cases:
 //!
 //! * The caller is in a pid namespace that the mount cannot see. Most checks then assume no supplementary groups and no
 //!   capabilities.
-//! * The request has the credentials of another user than the thread's. overlayfs sends such requests: it acts with the
-//!   rights of the user who has mounted the overlay.
+//! * The request has the credentials of another user than the thread's, so `/proc` shows the rights of the wrong user.
+//!   overlayfs sends such requests: it acts with the rights of the user who has mounted the overlay. Most checks then
+//!   assume that this user has capabilities only if it is root in the thread's user namespace.
+//!
+//! A function that assumes something else says so.
 //!
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
 //! owner and group are mapped there. So root in a container may change the files of the container's users.
@@ -59,7 +62,8 @@ pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Op
 }
 
 /// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel. If
-/// `/proc` does not show the thread, only the group of the request counts.
+/// `/proc` does not show the thread, only the group of the request counts. Otherwise the thread's supplementary groups
+/// count too, even if the request has another user's credentials.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     if credentials.gid == file.gid {
         return true;
@@ -85,9 +89,11 @@ pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes
     caller_has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits. The answer
-/// is no if the request has another user's credentials, or if this machine's root is not mapped in the thread's user
-/// namespace.
+/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits.
+///
+/// The answer is no if the request has another user's credentials: a user's write through overlayfs must clear the
+/// bits, although it comes as root. And unlike the other checks, this one does not depend on the file. The capability
+/// counts only in a user namespace in which this machine's root is mapped, and so not in a rootless container.
 pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
     let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return false };
     let maps_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();
@@ -172,8 +178,8 @@ impl ThreadRights {
             return false;
         }
         let Some(namespace) = read_namespace() else { return false };
-        // If the thread acts as another user, `/proc` does not show that user's capabilities. Only the root of the
-        // namespace is assumed to have them.
+        // A thread with its own credentials has passed the test of the bits above. For another user's credentials,
+        // `/proc` shows no bits to test, so assume that the root of the namespace has all, and other users have none.
         let is_capable = !acts_as_other_user || namespace.uids.inside(credentials.uid) == Some(0);
         is_valid_in(&namespace) && is_capable
     }

@@ -1,17 +1,19 @@
 //! Records which attributes the kernel may cache, and makes the kernel drop them before a change completes.
 //!
 //! For example, the reply to a `stat` lets the kernel cache a file's attributes for 0.1 s. That permission is a
-//! *grant*. Then another mount sends a `chmod`. This mount finds the grant, and notifies the kernel, which then asks
-//! for the attributes again.
+//! *grant*. Then another mount sends a `chmod`. This mount has a lease, so the `chmod` completes only after the mount
+//! has heard of it. The mount finds the grant, and *notifies* the kernel, which drops the cached attributes, and asks
+//! for them at their next use. Without a lease, the mount would not hear of changes, so no grant outlasts the lease.
 //!
 //! The notification has a side effect. The kernel discards each reply about the inode that it has not processed yet,
 //! and the thread that waits for such a reply uses the attributes that the kernel had before
-//! ([`inode`](super::inode)). Two rules ensure that those attributes are still current:
+//! ([`inode`](super::inode)). If the discarded reply had the mode of a completed `chmod`, the thread would use the old
+//! mode. Two rules ensure that a discarded reply brings nothing new:
 //!
 //! * The mount grants only attributes that the kernel certainly has already, from an earlier reply
 //!   ([`settle`](super::inode::KernelInode::settle), [`is_steady`](super::inode::KernelInode::is_steady)).
-//! * The mount sends the notification only for attributes with a grant, only once, and only while the lease lasts under
-//!   which it gave the grant. Any other notification could discard the very reply that brings a change.
+//! * The mount notifies only to end a grant, only once, and only while the lease of that grant lasts. Until then no
+//!   change of the inode can have completed, so the granted attributes are still current.
 //!
 //! An entry of the log may touch only a name, and still change the inode with that name: an unlink changes the number
 //! of links, and the command `Put` changes the size. So a grant records all *objects*, inodes and names, on which the
@@ -36,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_micros(50);
 pub struct CachedAttributes {
     inodes: Arc<KernelInodes>,
     notifier: Arc<Notifier>,
-    /// The inode whose attributes depend on each object.
+    /// The inode whose attributes depend on each object. There is only one: the object is that inode, or a name of it.
     dependents: Mutex<Expiring<Object, Ino>>,
 }
 
@@ -77,8 +79,8 @@ impl CachedAttributes {
         let deadline = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
             let Some(lease_end) = self.inodes.and_then(ino, |inode| inode.revoke_grant()) else { continue };
-            // The notification may be sent only under the lease of the grant. A call that names objects always comes
-            // under that lease. A call with `None` may also come after its end, and the grant has then expired anyway.
+            // Notify only while the lease of the grant lasts. With `Some`, the mount is hearing of a change under that
+            // lease. `None` may also come after the lease has ended, and the grant has then expired by itself.
             let is_within_lease = objects.is_some() || lease_end > Instant::now();
             if is_within_lease {
                 self.notify(ino, deadline);

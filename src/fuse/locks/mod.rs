@@ -2,19 +2,20 @@
 //!
 //! The cluster grants the locks, but a close must end them, and only the mount sees a close. For example, a program
 //! calls `flock`, and later closes the file without an unlock. The mount finds the lock here by the file's handle, and
-//! sends the release. [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the
-//! records.
+//! begins a *release*: it sends a command in the background that ends the lock.
+//! [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the records.
 //!
 //! An *owner* is the number by which the kernel says whose lock it is: that of a process for a classic `fcntl` lock,
 //! and that of an open file for `flock`. A *handle* is the mount's number for an open file.
 //!
 //! Invariants:
 //!
-//! * A request is *counted*, as pending in this table, from before it is sent until its outcome is known. So the table
-//!   has every lock that the cluster may hold for this mount, and a close needs only the table to decide what to
-//!   release.
+//! * A request is *counted*, as pending in this table, from before it is sent until its outcome is known.
+//! * A granted request is then recorded as a held lock. So is a request that has timed out but may have been granted.
 //! * A refused request leaves no entry: its handle is as if it had never requested a lock.
-//! * A lock whose outcome is unknown counts as held.
+//!
+//! So the table has every lock that the cluster may hold for this mount, and a close needs only the table to decide
+//! what to release.
 //!
 //! | module | contents |
 //! |---|---|

@@ -4,9 +4,9 @@
 //! for the *requester*: the lock owner, which is the kernel's number for a process or an open file, together with the
 //! handle of the open file, and the mount's session.
 //!
-//! If the caller is killed in between, the request is *abandoned*. The cluster may still grant it, and the mount must
-//! then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`] if it was
-//! granted, and [`LockTable::abandoned_ended`].
+//! If the requesting program is killed in between, the request is *abandoned*. The cluster may still grant it, and the
+//! mount must then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`]
+//! if it was granted, and [`LockTable::abandoned_ended`].
 
 use super::ranges::{GrantedRanges, LockGrant};
 use super::{LockEntry, LockTable, Requester, TableState};
@@ -24,8 +24,9 @@ pub enum Begin {
     /// The handle has lost locks, because the session in which it took them has ended. It may take no new ones, so that
     /// its program cannot continue as if it had held them all along.
     Lapsed,
-    /// The kernel has reused the owner number of an open file that was closed, but has not reported that close yet. The
-    /// caller must release the owner's old locks, call [`LockTable::release_ended`], and try again.
+    /// The kernel reports the last close of a file late, and has given that file's owner number to the requester before
+    /// the report. The cluster would take the closed file's locks for the requester's. So the mount must release the
+    /// owner's old locks, call [`LockTable::release_ended`], and try again.
     Reused,
 }
 
@@ -55,9 +56,9 @@ impl LockTable {
             }
         }
 
-        // An *index* is a file that the processes of a database share as memory. The mount *claims* such a file: it
-        // locks the whole file in the cluster, and keeps its programs' locks itself. An existing entry keeps the
-        // decision that was made for its first request.
+        // If the processes of a database share this file as memory, the mount *claims* it: the mount locks the whole
+        // file in the cluster, and keeps its programs' locks itself. An unlock must go to where the lock is kept, so
+        // `is_claimed` is set only in a new entry, and never changes.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -78,7 +79,7 @@ impl LockTable {
         self.state.lock().end(ino, requester, granted);
     }
 
-    /// The caller of a counted request was killed.
+    /// The program that has made a counted request was killed.
     pub fn abandon(&self, ino: Ino, requester: Requester) {
         let mut state = self.state.lock();
         if let Some(entry) = state.entry(ino, requester) {
@@ -86,9 +87,9 @@ impl LockTable {
         }
     }
 
-    /// An abandoned request has got a lock on `range`. Returns whether the caller must release that lock.
+    /// An abandoned request has got a lock on `range`. Returns whether the mount must release that lock.
     ///
-    /// * `true`: the request stays counted until the caller has released the lock, and calls
+    /// * `true`: the request stays counted until the mount has released the lock, and calls
     ///   [`LockTable::abandoned_ended`].
     /// * `false`: the owner has other locks on the inode, or requests that are not abandoned. An unlock could remove
     ///   those too. So this call ends the request, and records its lock as held until the owner closes the file.
@@ -128,9 +129,10 @@ impl LockTable {
 
     /// The number of lock waits that this mount has cancelled or is about to cancel.
     ///
-    /// A cancel ends every wait of an owner for a range, also those of the owner's other threads. So a thread whose
-    /// wait has ended cannot tell a grant from another thread's cancel. It reads this number before and after its wait:
-    /// if the number is unchanged, nothing was cancelled.
+    /// A cancel ends every wait of an owner for a range, also those of the owner's other threads. If the owner has an
+    /// older lock on the range, such as a shared one, a cancelled wait looks like a granted one: the owner no longer
+    /// waits, and holds the range. So a thread reads this number before and after its wait. If the number is unchanged,
+    /// nothing was cancelled.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }

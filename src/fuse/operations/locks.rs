@@ -4,17 +4,19 @@
 //! `Lock`. If another owner holds the lock, the cluster queues the request, and the mount waits until a query shows the
 //! grant.
 //!
-//! A close must end locks, but the kernel does not say which. It identifies the holder of a lock by a number, the
-//! *owner*, and an open file by another number, its *handle*. The request `flush` names the owner whose fcntl locks
-//! end, and `release` names the owner of an flock. No request names the owner of open file description locks. So the
-//! mount's [*lock table*](crate::locks) records which owner took locks through which handle, and the mount releases the
-//! remaining locks with the handle. A request is *counted* in that table from before it is sent until its outcome is
-//! known. So if the table has neither a lock nor a request on an inode, the mount holds no lock there, and a close
-//! needs no log entry. Nor does an unlock by an owner without locks, which some libraries send after each refused try.
+//! A close must end locks, but the kernel does not always say which. The kernel identifies the holder of a lock by a
+//! number, the *owner*, and an open file by another number, its *handle*. At each close of a descriptor, `FUSE_FLUSH`
+//! names the owner whose fcntl locks end. At the last close of a handle, `FUSE_RELEASE` names the owner of an flock.
+//! Neither names the owner of open file description locks. So the mount's [*lock table*](crate::locks) records which
+//! owner took locks through which handle, and the last close of a handle ends all locks that were taken through it.
 //!
-//! The reply to a close does not wait until the locks are released, because that needs a majority. The release
-//! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
-//! that locks right after a close does not conflict with the lock of the closed file.
+//! A lock request is *counted* in that table from before it is sent until its outcome is known. So if the table has
+//! neither a lock nor a request on an inode, the mount holds no lock there, and a close needs no log entry. Nor does an
+//! unlock by an owner without locks, which some libraries send after each refused try.
+//!
+//! A *release* is the mount's work of ending an owner's locks in the cluster. That needs a majority, so the reply to a
+//! close does not wait for it. The release continues in the background until it succeeds, and a new lock request on the
+//! same inode waits for it. So a program that locks right after a close does not conflict with the closed file's lock.
 //!
 //! A wait for a lock has no deadline. It ends with the grant or with a signal to the caller. If both happen at once,
 //! the caller may keep the lock, as POSIX allows. If the caller is killed, its request is *abandoned*, and the mount
@@ -49,9 +51,9 @@ use tokio::task::JoinHandle;
 
 /// How long a wait for a lock may go on without noticing a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause between two attempts to get a lock, and between two checks of a wait under a claim.
+/// The pause between two attempts to get a lock, and between two checks whether a wait on a claimed file has ended.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
-/// The time limit of a command that cancels or confirms a wait, if the mount can undo the wait in the background.
+/// The time limit of a command that cancels or confirms a wait. See [`Call::submit_about_wait`] for the exception.
 const CANCEL_TIME: Duration = SIGNAL_INTERVAL.saturating_mul(5);
 /// Time limit of one attempt to release locks or to queue for one.
 const ATTEMPT_TIME: Duration = Duration::from_secs(30);
@@ -126,9 +128,10 @@ impl Call {
 
     /// A lock on the first byte of a file whose name suggests [LMDB's index](crate::locks::indexes).
     ///
-    /// LMDB first tries an exclusive lock. If that fails, it waits for a shared lock, and then trusts the index. But an
-    /// index that another mount has used may never have been written back. So if the exclusive lock has failed because
-    /// of another mount, the wait for the shared lock must fail too.
+    /// LMDB first tries an exclusive lock. If that fails, LMDB concludes that another process has set up the index,
+    /// waits for a shared lock, and then trusts the index. But if that process runs on another mount, its stores into
+    /// the mapped index may never have been written back. So if the exclusive lock has failed because of another mount,
+    /// the wait for the shared lock must fail too.
     async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         let locks = &self.mounted.locks;
         let ino = request.ino;
@@ -138,7 +141,8 @@ impl Call {
                 // LMDB begins with this request, so from now on the file counts as an index and needs a claim.
                 locks.indexes().recognize(ino);
                 let acquired = self.acquire(request, signal).await;
-                // If this mount has not even got the claim, the conflict is with another mount.
+                // A program of this mount that held the lock would hold it under the mount's claim. So a failure
+                // without a claim counts as a conflict with another mount.
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     // LMDB's wait for the shared lock follows at once. The record expires in case no such wait comes.
                     let until = Instant::now() + self.mounted.options.timeout;
@@ -189,8 +193,8 @@ impl Call {
                 // The conflict may be with the lock of a file that was just closed.
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
                 // A request that waits is normally queued, and not refused. Here the cluster has refused the claim that
-                // the request needs, because another mount has locked the file. Claims are not queued, so poll, with
-                // the longest pause that still notices a signal in time.
+                // the request needs, because another mount has locked the file. Claims are not queued, so try again,
+                // after the longest pause that still notices a signal in time.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
@@ -225,12 +229,13 @@ impl Call {
     async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
-        // If a process that has mapped this file has lost its lock, the mount drops the file's dirty pages. A new
-        // holder would share those pages, and its stores would be dropped too. So such a file cannot be locked.
+        // All mappings of a file on this mount share its pages. If a process with such a mapping has lost a lock, the
+        // mount refuses to write any of these pages back. A new holder's stores into them would be lost too, so refuse
+        // the lock.
         self.check_pages(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };
-        let cancels = self.mounted.locks.cancels();
+        let cancels_before = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
             Begin::Counted => {}
             Begin::Releasing => return Ok(AttemptOutcome::Retry),
@@ -249,7 +254,7 @@ impl Call {
         let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
-            Ok(Reply::Waiting) => self.await_grant(request, session, cancels, signal).await,
+            Ok(Reply::Waiting) => self.await_grant(request, session, cancels_before, signal).await,
             Ok(_) => Ok(AttemptOutcome::Held),
             // The next attempt finds out whether this handle held locks in that session.
             Err(Failure::Refused(Refusal::SessionEnded)) => Ok(AttemptOutcome::Retry),
@@ -261,20 +266,27 @@ impl Call {
 
     /// Wait until a queued request is granted or gone, or the caller gets a signal.
     ///
-    /// Another thread of the same owner may wait for the same range, and its cancel ends this wait too. To notice that,
-    /// `cancels` is the number of waits that the mount had cancelled before the request was sent.
+    /// The cluster reports `Held` if the owner no longer waits for the range, and holds it in any mode. That alone does
+    /// not prove a grant, because a cancel ends the waits of all threads of the owner for that range:
+    ///
+    /// 1. A process holds a shared lock. Its threads A and B both wait for an exclusive lock on the same range.
+    /// 2. A gets a signal, and its cancel removes both waits.
+    /// 3. B asks for its status, and gets `Held` because of the old shared lock.
+    ///
+    /// So the mount counts its cancels, and `cancels_before` is that count from before the request was sent. If the
+    /// count has changed, [`Call::confirm`] must check the lock.
     async fn await_grant(
         &self,
         request: LockRequest,
         session: SessionId,
-        cancels: u64,
+        cancels_before: u64,
         signal: &Signal,
     ) -> Result<AttemptOutcome, Failure> {
         let wait = (request.ino, request.owner, request.range);
-        // The cluster does not know the waits under a claim, so those are polled.
+        // The cluster does not know the waits on a claimed file. Such a wait has no waiter, and is checked by a timer.
         let mut waiter = if request.is_claimed { None } else { Some(self.proxy().lock_waiter(session, wait)) };
-        // A signal takes effect only after a while. A call that is repeated after a signal queues last, so a program
-        // with a fast timer would otherwise never get a busy lock.
+        // A program repeats an interrupted call, which then joins the end of the queue. If each signal cancelled the
+        // wait at once, a program with a fast timer would never get a busy lock. So every wait lasts a minimum time.
         let earliest_cancel = Instant::now() + SIGNAL_INTERVAL;
         loop {
             let interrupted = async {
@@ -290,11 +302,11 @@ impl Call {
             };
             let status = tokio::select! {
                 biased;
-                () = interrupted => return self.cancel(request, session, cancels).await,
+                () = interrupted => return self.cancel(request, session, cancels_before).await,
                 status = next_status => status,
             };
             match status {
-                Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
+                Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels_before => {
                     return Ok(AttemptOutcome::Held);
                 }
                 // Some wait was cancelled meanwhile, so the lock may not stem from this request.
@@ -336,21 +348,25 @@ impl Call {
     }
 
     /// Cancel a wait after a signal. The lock may have been granted just before, and the caller then keeps it.
-    async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<AttemptOutcome, Failure> {
+    async fn cancel(
+        &self,
+        request: LockRequest,
+        session: SessionId,
+        cancels_before: u64,
+    ) -> Result<AttemptOutcome, Failure> {
         self.mounted.locks.count_cancel();
-        // `cancels` is the mount's count of cancelled waits from before this request was sent, and this cancel adds
-        // one. If no other wait was cancelled meanwhile, a lock that the owner holds stems from this wait.
+        // `Locked` says only that the owner holds the range, as `Held` does in `await_grant`. It proves a grant if the
+        // cancel just counted is the only one since the request was sent.
         match self.submit_about_wait(request, request.cancel(), session).await? {
-            Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(AttemptOutcome::Held),
+            Reply::Locked { .. } if self.mounted.locks.cancels() == cancels_before + 1 => Ok(AttemptOutcome::Held),
             Reply::Locked { .. } => self.confirm(request, session, AttemptOutcome::Interrupted).await,
             _ => Ok(AttemptOutcome::Interrupted),
         }
     }
 
-    /// Find out whether a wait has ended with the wanted lock, if its owner is seen to hold the range.
-    ///
-    /// The owner may have held the range before, perhaps in another mode, and another of its threads may have cancelled
-    /// this wait. So request the lock again without waiting. On a conflict, this returns `otherwise`.
+    /// The owner holds the range, but perhaps only by an [older lock in another mode](Call::await_grant). To find out,
+    /// request the wanted lock again without waiting, which succeeds if the owner has it already. On a conflict, this
+    /// returns `otherwise`.
     async fn confirm(
         &self,
         request: LockRequest,
@@ -376,9 +392,10 @@ impl Call {
         if request.is_claimed {
             return self.mounted.under_claim(session, &command);
         }
-        // After a timeout, the mount releases the lock in the background if it was granted. But if the owner holds
-        // other locks on the file, the new lock may have merged with them, and cannot be released alone. The caller
-        // must then learn the real outcome, so the command gets more time.
+        // If this command times out, the drop of the `Attempt` cancels the wait in the background, and unlocks the
+        // range if the wait was granted. So a short time limit is usually enough. But if the owner holds other locks on
+        // the file, the new lock may have merged with them, and cannot be unlocked alone. The program must then learn
+        // the real outcome, so the command gets more time.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
         let time = if may_merge { ATTEMPT_TIME } else { CANCEL_TIME };
         let deadline = Instant::now() + time;
@@ -483,8 +500,8 @@ impl Drop for Attempt {
 impl Mounted {
     /// Release all locks of these owners on the inode, in the background and with retries until it succeeds.
     ///
-    /// The lock table has already counted one release in progress for each owner, when it named these owners to the
-    /// caller. This ends those releases.
+    /// The `owners` must come from the lock table, which counts one release in progress for each owner that it hands
+    /// out. This function reports the end of each of those releases to the table.
     pub fn release(self: &Arc<Self>, ino: Ino, owners: Vec<LockOwner>) -> JoinHandle<()> {
         let mounted = self.clone();
         self.runtime.spawn(async move {
@@ -500,12 +517,12 @@ impl Mounted {
     /// Submit a lock command, unless a query shows that it would be refused.
     ///
     /// A refused command costs a log entry too, and a standby program may try a lock for ever. So after many refusals a
-    /// lock counts as *polled*, and each try begins with a query. The query can stand in for the command: it is
-    /// linearizable, and it too makes the cluster stop extending the session of a holder that has gone silent
-    /// (*courtesy* in docs/architecture-features.md).
+    /// lock counts as *polled*, and each try begins with a query. The query is linearizable, so it refuses only what
+    /// the command would refuse. It also has the command's side effect: the cluster extends the session of a silent
+    /// mount only until another client asks for one of its locks (*courtesy* in docs/architecture-features.md).
     ///
-    /// A lock no longer counts as polled once it was found free. Its holder may unlock and lock again at once. The
-    /// command that follows a query would then always come too late, whereas a command alone can hit the gap.
+    /// A lock no longer counts as polled once it was found free. Its holder may lock again right after each unlock. A
+    /// command alone can arrive in between, but a command that first waits for a query would always come too late.
     async fn submit_lock(
         &self,
         session: SessionId,

@@ -61,9 +61,10 @@ impl Replayed {
         self.entry(self.call.mounted.replay.placeholder(is_directory)).await
     }
 
-    /// Let the process create, remove or rename a name, but only one of the shown names. After a success, the kernel
-    /// really unlinks or moves the inode that it has found at the name. At any other name, that could be an inode which
-    /// programs still use there.
+    /// Let the process create, remove or rename a name, but only one of the shown names. A success changes nothing in
+    /// the cluster, but the kernel unlinks or moves, in its own cache, the inode that its lookup has found. For a shown
+    /// name, the mount has chosen an inode for which that is harmless. Any other name leads to its present inode, which
+    /// programs may be using.
     pub fn permit_name_change(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
         match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
             Shown::Inode(_) | Shown::Missing => Ok(()),
@@ -76,7 +77,8 @@ impl Replayed {
         self.permit_name_change(mounted.ino(parent), name)?;
         self.permit_name_change(mounted.ino(new_parent), new_name)?;
 
-        // The kernel now moves the inode in its cache, and the mount keeps track of where the kernel has a directory.
+        // After this reply, the kernel moves the inode in its cache. The mount records under which parent the kernel
+        // has each directory, so update that record. For a file, there is none.
         if let Shown::Inode(moved) = mounted.replay.shown(mounted.ino(parent), &translate::name(name)?) {
             mounted.kernel.directory_nodes().note_rename(moved, parent, new_parent);
         }
@@ -94,8 +96,9 @@ impl Replayed {
     pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
 
-        // The reply to `setattr` is *unconditional*: the kernel accepts it even after a newer reply. So replies with a
-        // larger size must wait until this system call has returned, for `LATE_TIME` at most.
+        // The reply to `setattr` is *unconditional*: the kernel accepts it even after a newer reply. If the file grew
+        // meanwhile, this reply would bring the old size back. So replies with a larger size wait until the system call
+        // of the replay process has returned, for `LATE_TIME` at most.
         self.call.mounted.replay.note_setattr(ino);
         let replied = self.call.before_unconditional_reply(found, LATE_TIME).await;
         Ok(with_a_link(replied))
@@ -154,8 +157,8 @@ impl Replayed {
 }
 
 /// These attributes with a link count of at least 1. If the kernel saw the count 0, it would end the watches of the
-/// inode before the inode's removal is replayed. The false count does not last: the mount never lets the kernel cache
-/// attributes that differ from the real ones.
+/// inode before the inode's removal is replayed. The false count does not last: the mount lets the kernel cache the
+/// attributes in a reply only if they equal the real ones, so the next `stat` asks the mount again.
 fn with_a_link(attributes: Attributes) -> Attributes {
     Attributes { nlink: attributes.nlink.max(1), ..attributes }
 }

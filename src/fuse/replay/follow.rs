@@ -4,6 +4,11 @@
 //! To raise an event, the mount has a child, the [replay process](super), repeat the change as a system call. The mount
 //! answers that call without changing anything. The [`Planner`] chooses the calls, or *steps*, for each event.
 //!
+//! So that a call succeeds, the process may be shown something else at a name than is there now: an earlier inode,
+//! nothing, or a *placeholder*, which is an inode that exists only in the kernel. The kernel then drops the name's
+//! present inode from its cache. That can disturb programs: a file system that is mounted at the name is unmounted, and
+//! an open file appears as deleted in `/proc`.
+//!
 //! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, there is
 //! a *gap*, and the mount makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to
 //! look again.
@@ -50,8 +55,9 @@ pub struct Follower {
     process: Option<ReplayProcess>,
     /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
     restores: Restores,
-    /// Events that report the close of an executable file which is open on this mount. Raising such an event would make
-    /// the open file appear as deleted, so the event waits until the file is closed here too.
+    /// Events that report the close of an executable file which is open on this mount. A close is replayed by opening
+    /// the file for writing, which would keep programs from executing it, so a placeholder is opened instead. That
+    /// would make the open file appear as deleted, so the event waits until the file is closed here too.
     deferred: HashMap<Ino, Event>,
     /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
     /// call could unmount such a file system. Reading them takes too long to do it for each event.
@@ -85,7 +91,8 @@ impl Follower {
             mount_points: Vec::new(),
             mount_points_read: Instant::now(),
         };
-        // The first answer has no events. It only sets `through` to the newest entry, from which on the mount follows.
+        // The first answer has no events. It only sets `through` to the newest entry. Without that answer, the mount
+        // will start at a later entry, and so misses the events in between.
         let first_answer = follower.fetch_events(START_TIME).await;
         follower.has_gap = first_answer.is_none();
         follower
@@ -103,11 +110,12 @@ impl Follower {
     async fn follow(&mut self) {
         let mut last_answer_at = Instant::now();
         loop {
-            // Some requests of programs wait until the events of a certain entry are raised, so publish the progress.
-            // At this point, all events that were fetched have been handled.
+            // All fetched events have been handled. Publish that, because a `stat` of a removed directory waits for the
+            // directory's last events: its reply makes the kernel end the directory's watches.
             self.mounted.replay.note_replayed(self.through);
 
-            // The next events may have happened right after the last answer, and have waited at the node since.
+            // To tell whether an event is late, estimate its age. It may have happened right after the last answer, and
+            // have waited at the node while the mount was busy or paused.
             let waited_at_node = last_answer_at.elapsed();
             let Some(events) = self.fetch_events(REQUEST_TIME).await else {
                 sleep(RETRY_PAUSE).await;
@@ -195,9 +203,9 @@ impl Follower {
             return self.rescan(&event.site.path).await;
         }
 
-        // The list of mount points is renewed only for two kinds of events, and only if it is old. For a late event,
-        // programs have had time to mount something on the changed name. And the close of an executable file is
-        // replayed on a stand-in for the file, which would unmount whatever is mounted at the file's name.
+        // The list of mount points is slow to read, so renew it only if it is old, and only in two cases. Before a late
+        // event, programs have had time to mount something on the changed name. And the close of an executable file is
+        // replayed on a placeholder, which would unmount whatever is mounted at the file's name.
         let needs_mount_points = is_late || event.kind == EventKind::Close;
         if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {
             let device = self.mounted.device;
@@ -211,8 +219,8 @@ impl Follower {
         }
 
         // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. The last plan
-        // unlinks and moves no inodes of the tree, but only stand-ins. An event that this mount can never raise counts
-        // as done, and makes no gap.
+        // unlinks and moves only placeholders, and no inodes of the tree. After `Missed::ForGood`, the event counts as
+        // done, and makes no gap.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             let executed = self.execute(steps).await;

@@ -1,9 +1,12 @@
 //! The replies about an inode that are in flight: their threads may not have processed them yet.
 //!
 //! The kernel keeps a *copy* of each inode's attributes. A reply updates the copy only when its thread next runs. And
-//! the kernel *discards* the reply if anything else has updated the copy since the request began: another reply, or a
-//! *notification*, which the mount sends without a request. So before the mount replies, it must know what else is in
-//! flight.
+//! the kernel *discards* most kinds of replies if anything else has updated the copy since the request began: another
+//! reply, or a *notification*, which the mount sends without a request. So before the mount replies, it must know what
+//! else is in flight. Notifications are recorded here as if they were replies.
+//!
+//! A discard matters most if the reply has a new mode, owner or link count, or a smaller size. No notification can put
+//! these values into the copy, so the kernel *needs* such a reply.
 //!
 //! The mount cannot see when a thread runs, so it assumes a time limit for each reply. It records no single replies,
 //! but only when all replies of one kind will have been processed.
@@ -28,17 +31,18 @@ pub struct Replies {
     pub(super) all: Unprocessed,
     /// The replies with older attributes than the newest ones that the mount has seen.
     pub(super) outdated: Unprocessed,
-    /// Notifications, and the replies to writes. They make the kernel discard the other replies in flight, so the mount
-    /// delays a reply that the kernel needs until they are processed.
+    /// The replies to writes, and all notifications but those in `revoking`. They make the kernel discard the other
+    /// replies in flight, so the mount delays a reply that the kernel needs until they are processed.
     pub(super) invalidating: Unprocessed,
-    /// The notifications that end the caching of attributes. They too make the kernel discard the replies in flight,
-    /// but the mount delays no reply for them.
+    /// The notifications that end the caching of attributes. They too make the kernel discard the replies in flight.
+    /// The mount delays no reply for them. It only refrains from concluding that the kernel has accepted a reply that
+    /// overlaps one of them, when it decides whether the attributes may be cached again.
     pub(super) revoking: Unprocessed,
-    /// The replies that the kernel must not discard, as with a new mode. Notifications and the replies to writes wait
-    /// for them.
+    /// The replies that the kernel needs. Those in `invalidating` would make it discard them, and so are sent only when
+    /// these are processed.
     pub protected: Unprocessed,
-    /// The last reply that the kernel never discards, such as that to `chmod`. Earlier ones need no record, because the
-    /// kernel locks the inode for such a request until the reply is processed.
+    /// The latest reply of a kind that the kernel never discards, such as the reply to `chmod`. The kernel locks the
+    /// inode for such a request until the reply is processed, so no earlier reply of this kind is still in flight.
     pub(super) unconditional: Unprocessed,
     /// The replies to truncations and allocations that may extend the file.
     pub(super) resizing: Unprocessed,
