@@ -54,15 +54,18 @@ impl Mounted {
         let Reported { attributes, caller } = reported;
         let ino = attributes.ino;
 
-        // The kernel may silently discard the attributes in a reply, and keep older ones. So it may cache only
-        // attributes that it certainly has already, which is so in two cases. The attributes are *settled* if the
-        // kernel has had all of them for a while. They are *steady* if it has the newest mode, owner, link count and
-        // size, although its times may be old. The kernel may cache nothing about a directory that is moving, or that
-        // it knows by several numbers.
+        // The kernel may silently discard the attributes in a reply, and keep older ones. The notification that ends
+        // the caching even causes that, for all replies in flight. So the kernel may cache only attributes that it
+        // certainly has already, so that a discarded reply loses nothing. That is certain in two cases:
+        // * The attributes are *settled*: the kernel has had all of them for a while.
+        // * They are *steady*: the kernel has the newest mode, owner, link count and size, though perhaps older times.
+        //
+        // Neither case applies to a directory that the kernel may still have to move to its new parent, or that it
+        // knows by several numbers (see `directory_nodes`).
         let mut kernel_has_them = false;
         if self.kernel.directory_nodes().has_one_stable_node(ino) {
-            // Attributes settle only if the kernel has no older ACL. It drops its cached ACLs of the inode before it
-            // asks for the attributes, but not before a lookup.
+            // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before
+            // it asks for the attributes, but not before a lookup. So a lookup cannot make the attributes settle.
             let drops_acls = !matches!(query, Query::Lookup { .. });
             let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
             kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
@@ -96,8 +99,11 @@ impl Mounted {
     /// decides nothing by the times, so it may then cache the attributes although the times keep changing.
     fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
         let ino = attributes.ino;
-        // With `notify`, the system calls by which the mount raises inotify events change the kernel's attributes. And
-        // if a changing file is read from the page cache, the mount learns of the readers only from their requests.
+        // In two cases, attributes never count as steady:
+        // * With the option `notify`, the mount repeats the changes of other mounts as system calls, to raise inotify
+        //   events. Those calls change the attributes in the kernel.
+        // * When a file in the page cache changes, the mount must wait for the threads that may be reading its pages.
+        //   It learns of those threads only from their requests for the attributes, which caching would prevent.
         if self.options.notify || (attributes.kind == FileKind::File && self.uses_page_cache(ino)) {
             return false;
         }
@@ -139,9 +145,9 @@ impl Mounted {
             self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
         let mut keep_cache = FopenFlags::empty();
         if has_current_pages == Some(true) {
-            // The overlay keeps writes and mapped pages from undoing each other, so it must know that the file has
-            // pages. It forgets that when the file is closed. To tell it again, report a page read that ends at once,
-            // and whose offset therefore does not matter.
+            // `files::overlay` keeps `write(2)` and stores through a mapping from undoing each other, but only for
+            // files that it knows to have pages. It learns of pages from the kernel's reads, and forgets them at the
+            // file's last close. Kept pages are not read again, so feign a read. It ends at once, so any offset does.
             drop(self.files.overlay().page_read_arrived(ino, 0));
             keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
         }
@@ -192,8 +198,8 @@ respond!(ReplyCreate, Created, |reply, mounted, created| {
     // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    // The option `pages` does not apply to the handle that creates a file. `opened` applies it to read-only handles, so
-    // pass `O_RDWR` in place of `O_RDONLY`, with the flags that decide about syncs and direct IO.
+    // Under the option `pages`, `opened` lets a read-only handle use the page cache. The handle that creates a file is
+    // exempt, so pass `O_RDWR` in place of `O_RDONLY`. Of the other flags, pass those about syncs and direct IO.
     let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
     let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
     let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);

@@ -114,8 +114,9 @@ impl Mount {
 
     /// Unmount, unless the mount has ended already. Does not wait for the end.
     fn detach(&self) -> Result<(), MountError> {
-        // After a normal end, the device number no longer identifies this mount. The kernel assigns the lowest free
-        // number, so a new mount at this path may have the same one.
+        // A normal end means that somebody has unmounted already, which frees the device number. The kernel assigns the
+        // lowest free number, so a new mount at this path may have the same one, and would be mistaken for this mount.
+        // After an end by a failure, the dead mount may still be in the kernel's table, and must be removed.
         if matches!(*self.end.borrow(), Some(Ok(()))) {
             return Ok(());
         }

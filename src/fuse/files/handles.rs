@@ -1,10 +1,14 @@
 //! What the kernel of one mount refers to: the inodes that it knows, and the open files and directories.
 //!
 //! An inode that has lost its last name, an orphan, must stay while a program uses it. But an `open` writes no log
-//! entry. So this file tells the proxy which inodes are *in use*, and the cluster asks the proxy's session about each
-//! orphan. Once the session has answered that it does not use an orphan, the cluster may delete it, so no new use may
-//! begin. Callers must therefore have a session, and must count an open before they read the inode. Otherwise the
-//! cluster could delete the inode between the read and the count.
+//! entry, so the cluster asks each session whether it uses the orphan. This file tells the proxy which inodes are *in
+//! use*, and the proxy answers for its session. After a no, the cluster may delete the orphan, so no new use may begin.
+//!
+//! Code that opens an inode must therefore keep this order:
+//!
+//! 1. Have a session, or the cluster would not ask this mount.
+//! 2. Count the open.
+//! 3. Read the inode, to check that it exists. If the read came first, the inode could be deleted before the count.
 //!
 //! An inode can be in use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind
 //! mount. The mount sees no such use. It only sees that the kernel *knows* the inode: from a reply that returns the
@@ -46,7 +50,7 @@ pub struct Handles {
     known_max: usize,
     /// Notified when the kernel knows more than `known_max` inodes.
     crowded: Notify,
-    names: Mutex<ReturnedNames>,
+    names: Mutex<LookedUpNames>,
     /// The listing of each open directory, by its handle.
     cursors: Mutex<HashMap<u64, Cursor>>,
 }
@@ -63,7 +67,7 @@ pub struct Cursor {
     pub ahead: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Limit of [`ReturnedNames`] for one directory. If a removed directory had more, the mount cannot make the kernel drop
+/// Limit of [`LookedUpNames`] for one directory. If a removed directory had more, the mount cannot make the kernel drop
 /// all of them, and the kernel may keep the directory until it needs the memory.
 const NAMES_MAX: usize = 10_000;
 /// The kernel may know one inode for so many bytes of the mount option `memory`.
@@ -72,7 +76,7 @@ const BYTES_PER_INODE: u64 = 2048;
 /// The names that the kernel has looked up, whether they exist or not. The kernel does not forget a directory while it
 /// caches a name in it. So to get rid of a removed directory, the mount must first tell the kernel to drop these names.
 #[derive(Default)]
-struct ReturnedNames {
+struct LookedUpNames {
     by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
     /// The number of names in all directories.
     count: usize,
@@ -90,8 +94,8 @@ struct References {
     is_removed_here: bool,
     /// It was created without a name and has not got one yet.
     is_nameless: bool,
-    /// It was changed through a handle, and no writable handle was closed since. The next such close is reported to
-    /// watchers.
+    /// It was changed through a handle, and no writable handle was closed since. The next such close is reported to the
+    /// cluster, so that programs which watch the tree get an event.
     is_written: bool,
     /// The proxy counts it as in use.
     is_counted: bool,
@@ -168,7 +172,8 @@ impl Handles {
         }
     }
 
-    /// Whether the kernel knows the inode. It always knows an inode that a program watches with inotify.
+    /// Whether the kernel knows the inode. If not, no program on this mount watches the inode with inotify, because the
+    /// kernel never forgets a watched inode.
     pub fn is_known(&self, ino: Ino) -> bool {
         self.references.lock().contains_key(&ino)
     }
@@ -268,9 +273,9 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
     }
 
-    /// Record in [`ReturnedNames`] that the kernel looks up this name in this directory, unless a limit is reached.
+    /// Record in [`LookedUpNames`] that the kernel looks up this name in this directory, unless a limit is reached.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
-        let ReturnedNames { by_directory, count } = &mut *self.names.lock();
+        let LookedUpNames { by_directory, count } = &mut *self.names.lock();
         let names = by_directory.entry(directory).or_default();
         if *count < self.known_max && names.len() < NAMES_MAX && !names.contains(name) {
             names.insert(name.into());

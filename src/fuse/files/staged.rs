@@ -6,8 +6,8 @@
 //! Decision: the parts stay in the memory of the mount. So a program needs no file beside the one that it changes, and
 //! leaves nothing behind if it is killed.
 //!
-//! The mount drops an unfinished content if its program has been silent for 30 s, or if a new part does not fit into
-//! the memory. The program then gets `EBUSY`, and starts again as after any other conflict.
+//! The mount drops an unfinished content if its program has been silent for 30 s, or if the next part of that content
+//! does not fit into the memory. The program then gets `EBUSY`, and starts again as after a failed compare-and-swap.
 
 use bytes::Bytes;
 use fuser::Errno;
@@ -76,8 +76,8 @@ impl Staged {
         let mut content = if offset == 0 {
             // An earlier content with this key is abandoned. Drop it first, so that its memory is available below.
             drop(earlier);
-            // The key's id takes memory too, at most that of an attribute. Reserving this much for each content also
-            // limits their number.
+            // The key's id takes memory too. It arrives in the value of an attribute, so reserve the largest size of
+            // such a value. Reserving this much for each content also limits the number of contents.
             Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? }
         } else {
             expect_length(earlier, offset)?

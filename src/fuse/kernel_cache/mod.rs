@@ -9,9 +9,12 @@
 //! [`inode`] explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
 //!
 //! Invariant: the kernel may cache attributes or a name only while the mount has a record of that permission, a
-//! *grant*. Before a change completes, the mount looks for the grants that the change affects. It revokes a grant for
-//! attributes with a notification. It cannot revoke a grant for a name. Such a name is then *in doubt*, and the mount
-//! keeps the kernel from using it until the name has proved right or has expired.
+//! *grant*. Before a change completes, the mount looks for the grants that the change affects:
+//!
+//! * It revokes a grant for attributes with a notification.
+//! * No notification drops a name safely, so the mount only marks the name as *in doubt*. But before the kernel uses a
+//!   name, it checks the permission to search the directory, for which it needs the directory's attributes. The mount
+//!   makes the kernel ask for those, and replies only when the cluster has confirmed the name, or the name has expired.
 
 mod attributes;
 pub mod directory_nodes;
@@ -46,8 +49,8 @@ pub struct KernelCache {
     directory_nodes: Arc<DirectoryNodes>,
     attributes: CachedAttributes,
     names: Option<Arc<CachedNames>>,
-    /// The lookups whose permission the mount must check again, because the kernel may have checked them against an
-    /// outdated mode or owner of the directory.
+    /// The lookups whose permission the mount must check again. The kernel may discard the reply that brings a
+    /// directory's new mode or owner, and then permits the lookup by the outdated values in its copy.
     rechecks: Mutex<Expiring<Search, ()>>,
     notifier: Arc<Notifier>,
     refresher: Option<Refresher>,
@@ -118,8 +121,8 @@ impl KernelCache {
 
     /// Record that the kernel may cache the attributes of this inode, and return for how long.
     ///
-    /// The time is zero for a directory that has a name in doubt. The kernel must then ask for the directory's
-    /// attributes before each use of that name, and the mount can delay the reply.
+    /// The time is zero for a directory that has a name in doubt, so that the kernel cannot use the name without first
+    /// asking the mount for the directory's attributes.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
         if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
@@ -134,9 +137,11 @@ impl KernelCache {
         self.attributes.invalidate(objects);
     }
 
-    /// Called after [`KernelCache::invalidate`] if the change may be another client's. Such a change also puts the
-    /// names of the changing inodes in doubt. The kernel must then drop the attributes of the directories with those
-    /// names, so that it asks the mount before it uses one of the names.
+    /// Called after [`KernelCache::invalidate`] if the change may be another client's.
+    ///
+    /// If another client changes the owner or the ACL of an inode, the kernel may learn of it only from a new lookup,
+    /// which a cached name would prevent. So this also puts the names that lead to the changing inodes in doubt, and
+    /// revokes the grants for the attributes of the directories that contain those names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             let parents = names.note_change_by_other(objects);

@@ -7,14 +7,18 @@
 //! fit files of other programs. So a file with such a name is only a *candidate*, until a program locks it as LMDB
 //! does.
 //!
-//! LMDB first tries an exclusive lock on the first byte. If it gets that lock, it builds the index anew. Otherwise it
-//! waits for a shared lock, and then assumes that the former holder has left a valid index (`mdb_env_excl_lock`). But a
-//! holder on another mount has the index in its own machine's memory, and that machine may fail without writing it
-//! back. So if the exclusive lock has failed because of another mount, the wait for the shared lock must fail too.
+//! LMDB needs one more rule, or this could happen (`mdb_env_excl_lock`):
+//!
+//! 1. A program tries an exclusive lock on the first byte of the index. With that lock, it would build the index anew.
+//!    But another mount has the claim, so the program waits for a shared lock instead.
+//! 2. The other mount's machine fails. The current index was only in its memory, and is not written back.
+//! 3. The program gets the shared lock, assumes that the former holder has left a valid index, and uses an old one.
+//!
+//! So the mount records the *conflict* of step 1, and lets the wait for the shared lock fail.
 //!
 //! Mounts open files for direct IO, and before Linux 6.6 the kernel refuses a shared mapping of such a file. On these
-//! kernels, the mount opens SQLite's index with the page cache instead. It does not do so for LMDB's index, because
-//! LMDB would fail anyway: it also maps its data file, and writes that file with `pwrite`.
+//! kernels, the mount opens SQLite's index with the page cache instead. The same would not be enough for LMDB, which
+//! also maps its data file. That file needs direct IO, or LMDB's `pwrite` calls on it would not be atomic.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
@@ -38,7 +42,7 @@ const RECENT_MAX: usize = 32_768;
 pub struct Indexes {
     /// The files that count as indexes.
     recognized: Mutex<RecentInodes>,
-    /// Files with a name that LMDB uses. They stay here when they are recognized.
+    /// Files with a name that LMDB uses. A recognized index of LMDB is in both sets, which tells it from SQLite's.
     candidates: Mutex<RecentInodes>,
     /// The inodes and handles whose exclusive lock on an index of LMDB has just failed because of another mount.
     lmdb_conflicts: Mutex<Expiring<(Ino, u64), ()>>,

@@ -17,10 +17,12 @@ pub struct Root {
     pub path: Vec<Name>,
     /// The directory that is the root now.
     ino: AtomicU64,
-    /// The directory that was the root before. Requests in flight may still be about it.
+    /// The directory that was the root before. The reply to a request in flight may still have its attributes, which
+    /// the kernel would take for those of the root.
     former: AtomicU64,
-    /// For each open handle of the root, the directory that was the root at its open. The kernel names the root by one
-    /// fixed number, but the close must be counted for the same directory as the open.
+    /// For each open handle of the root, the directory that was the root at its open. The mount counts the opens of
+    /// each inode, so a close must be counted for that same directory. The kernel's request does not tell which one it
+    /// was, because the kernel names the root by one fixed number.
     opened: Mutex<HashMap<u64, Ino>>,
 }
 
@@ -44,7 +46,7 @@ impl Root {
     }
 
     /// Whether this is the present or former root of a mount that follows a path. The kernel must not cache the
-    /// attributes of such a directory.
+    /// attributes of either as those of the root, or it would stop asking, and the mount would not check the path.
     pub fn is_followed(&self, ino: Ino) -> bool {
         !self.path.is_empty() && (ino == self.ino() || ino.0 == self.former.load(Ordering::SeqCst))
     }

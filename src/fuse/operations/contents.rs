@@ -53,8 +53,9 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How often pages are read at most, if the file grows each time before the reply is sent.
 const PAGE_READ_TRIES: u32 = 3;
-/// How long one try to write pages back may take. Each try is a new call of the proxy. Within one call, the outcome
-/// stays unknown after the first unanswered attempt, even if a node later says that it does not know the command.
+/// How long one try to write pages back may take. Each try is a new call of the proxy, because one long call could not
+/// learn its outcome: after a single unanswered attempt, a call's outcome stays unknown even if a node later says that
+/// it does not know the command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -135,8 +136,9 @@ impl Call {
             return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
         }
 
-        // If a read of pages returns fewer bytes than requested, the kernel assumes that the file ends there. So if the
-        // file has grown since the bytes were read, read again. The last try is returned in any case.
+        // If a read of pages returns fewer bytes than requested, the kernel lowers its size of the file to their end.
+        // That size is wrong if the file has grown since the bytes were read. `before_short_read` then returns `false`,
+        // and the bytes are read again. The last try is returned in any case.
         let mut tries = 0;
         loop {
             let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
@@ -165,8 +167,8 @@ impl Call {
         };
         let found = self.attributes(ino).await?;
 
-        // The kernel takes the size of an open file from its own copy of the attributes. If the file has shrunk, the
-        // reply alone may not correct that copy.
+        // For a seek or a read, the kernel uses the size that it has stored, and it may discard this reply instead of
+        // storing the new size. So if the file has shrunk, lower the stored size before the reply.
         if handle.is_some() && self.inodes().note_attributes_then(&found, |inode| inode.may_seem_longer()) {
             // Boxed: most requests do not need this future.
             Box::pin(self.lower_size(ino)).await?;
@@ -178,10 +180,12 @@ impl Call {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
 
-        // The kernel may use a directory's attributes to resolve a path, so wait until it has no outdated name there.
+        // The kernel may be resolving a path through this directory, and would go on with a name that it has cached. So
+        // delay the reply until no cached name in the directory is outdated.
         self.before_search(&found).await;
         let attributes = self.prepare_reply(found, purpose).await;
-        // If the kernel may check a search of this directory with old permissions, the mount must repeat that check.
+        // If the directory has new permissions, the kernel may discard this reply, and permit the caller's lookup by
+        // the old ones. Record that the mount must check that lookup itself.
         self.note_recheck(&attributes);
         Ok(Reported { attributes, caller: self.caller() })
     }
@@ -206,7 +210,7 @@ impl Call {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
-                // The file's close must be reported as one after a change. For other writes, `change` records that.
+                // Watchers get an event when a changed file is closed. For other writes, `change` records the change.
                 self.handles().note_written(ino);
                 let pages = pending.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
@@ -236,8 +240,9 @@ impl Call {
         let Position { ino, offset } = at;
         let overlay = self.mounted.files.overlay();
         let end = offset.saturating_add(data.len() as u64);
-        // The kernel may keep a page locked until the reply, as it does for a read of pages. So count this as such a
-        // read, for which the mount waits before it drops pages.
+        // The kernel may keep a page locked until the reply, as it does during a read of pages. A notification that
+        // drops the page would block on that lock. The mount waits for reads of pages before it drops pages, so
+        // register this write as such a read.
         let _locked_page = overlay.page_read_arrived(ino, offset);
         // The pages have the data already, although the write may fail. So they match no version of the file.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
@@ -373,7 +378,8 @@ impl Call {
         // The size that the file has at least afterwards. With `FALLOC_FL_KEEP_SIZE`, the call guarantees none.
         let min_size = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let may_extend = min_size > 0;
-        // The kernel discards other replies about the file during such a call. The guard records that until the reply.
+        // During an allocation that extends the file, the kernel discards all other replies about the inode. While the
+        // guard `_resize` exists, the mount therefore brings the kernel a larger size by a notification.
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;

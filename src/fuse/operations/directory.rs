@@ -5,7 +5,8 @@
 //! thus resume at any offset, even after a restart of a node. A page is named by the cookie after which it begins.
 //!
 //! The kernel takes a listing in many replies, most of which end within a page. So each open directory has a *cursor*,
-//! which remembers the page of the last reply. The mount reads the following page ahead.
+//! which remembers the page with which the last reply began. The next reply continues from the cached pages, instead of
+//! fetching their entries again. After each reply, the mount reads one more page ahead.
 //!
 //! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. It ends at the last
 //! entry that existed when it began: a renamed entry moves to the end, so a program that renames each listed entry
@@ -59,8 +60,9 @@ impl Call {
         let listed = cookie(offset);
         // The offset 0 begins a new listing, so the former cursor does not apply.
         let cursor = self.handles().cursor(handle).filter(|_| offset != 0);
-        // A read-ahead holds this mutex. Wait for its end, so that its page is not fetched twice. A new listing gets a
-        // new mutex. The guard is passed on to the next read-ahead, at the end of this function.
+        // The read-ahead after the last reply holds this mutex while it runs. Wait for it, so that its page is not
+        // fetched twice. Without a cursor there is nothing to wait for, and the mutex is a new one. At the end of this
+        // function, the guard passes to the next read-ahead.
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
         let ahead_guard = ahead.clone().lock_owned().await;
         let first_page = match &cursor {
@@ -81,7 +83,7 @@ impl Call {
                 break;
             }
             let Page { entries, end: current_end } = self.page(ino, page).await?;
-            // The program may change all these entries next, which write-behind wants to know.
+            // A program such as `rm -r` changes the listed entries next, so write-behind may borrow them together.
             self.proxy().note_listed(ino, &entries);
             // The first page of a listing fixes its end.
             let end = *listing_end.get_or_insert(current_end);
@@ -159,11 +161,12 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
     page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
 }
 
-/// The page with which a listing continues after the cookie `listed`, if the last reply began with `page`.
+/// The page with which the next reply begins. The kernel has the entries up to the cookie `listed`, and the last reply
+/// began with `page`.
 ///
-/// This skips the cached pages that are completely listed, and returns the cached page in which `listed` lies. If there
-/// is none, a new page begins after `listed`. Always beginning a new page would make the node send most entries several
-/// times.
+/// Suppose that the pages 0 and 256 are cached, with 256 entries each, and that `listed` is 300. This skips page 0, and
+/// returns 256. Asking for a page 300 would make the node send the entries up to 512 again. A new page begins at
+/// `listed` only if the skipping ends there, or meets a page that is not cached.
 fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)

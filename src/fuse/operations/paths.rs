@@ -11,8 +11,10 @@
 //! * [`Call::after_name_change`] updates the grants after a change of this mount, such as a rename, which the kernel
 //!   applies to its cached names itself.
 //!
-//! A *late reply* is one whose thread has not processed it yet. The kernel starts the 40 ms only then, even if the name
-//! has been changed in between.
+//! The 40 ms begin only when the caller, the thread that has made the lookup, runs again and *processes* the reply. A
+//! *late reply* is one that is still unprocessed, and so can make a name valid even after the name has been changed.
+//! The kernel does not report the processing. So the mount waits for [proof](crate::callers::threads): the caller has
+//! sent another request, has gone to sleep, or has run in user mode.
 
 use super::call::Call;
 use super::xattrs::lists_acl;
@@ -44,8 +46,8 @@ impl Call {
         let kernel_has_permissions = self.inodes().note_attributes_then(parent, |inode| inode.has_known_permissions());
         let has_lease = self.proxy().has_lease();
 
-        // If the directory has new permissions, the mount must check each lookup itself. It sees no lookup of a cached
-        // name, so all names must expire.
+        // If the directory has new permissions, the kernel may discard this reply, and permit a search by the old ones.
+        // So the mount checks each lookup again. But a cached name causes no lookup, so all names must expire first.
         if !kernel_has_permissions {
             let all = names.grants().in_directory(parent.ino);
             // Such futures are boxed in this file, because most requests do not need them.
@@ -82,22 +84,24 @@ impl Call {
     /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
     pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
-        // The mount takes a sleep of the caller as proof that the caller has processed the reply. So the name may not
-        // be cached if the caller can also sleep before that, as at the first lookup of an inode, or for an inode of
-        // which the mount has no record. Ask that now: after `note_lookup` below, the lookup no longer seems to be the
-        // first.
+        // Some replies can put the caller to sleep while it is still processing them. For example, at the first lookup
+        // of an inode, the kernel may wait for memory for that inode. The mount would mistake that sleep for proof that
+        // the 40 ms have begun, so such a reply may not cache the name. Nor may it if the mount has no record of the
+        // inode. Ask before `note_lookup` below, after which the lookup no longer seems to be the first.
         let may_sleep = found.is_some_and(|found| {
             let is_open = self.is_open(found);
             self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)).unwrap_or(true)
         });
 
-        // A name is cached only if its inode has no other name, and has not moved lately.
+        // A name is cached only if it is stable. The inode must have no other name, through which it could change
+        // without putting this name in doubt. And it must not have moved lately, or a late reply could move it back.
         if let Some(found) = found {
             let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
             if !has_stable_name {
                 if found.kind == FileKind::Directory {
-                    // The kernel allows a directory only one name, so it may be about to move its cached old name here.
-                    // A late reply to a lookup of the old name would then let the kernel cache the new name.
+                    // Say that another mount has renamed `a/d` to `b/d`, which this lookup has found. The kernel allows
+                    // a directory only one name, so it moves its cached `a/d` to `b/d`. A late reply for `a/d` would
+                    // then give its 40 ms to `b/d`, which has no grant. So wait until the grants of `a/d` have ended.
                     let old = names.grants().elsewhere(found.ino, &at);
                     Box::pin(names.wait_until_ended(old)).await;
                 }
@@ -110,7 +114,7 @@ impl Call {
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;
         }
-        // One of several threads may cache only the names of directories (see `has_several_threads`).
+        // If the caller's process has several threads, only names of directories are cached (`has_several_threads`).
         let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
         if !is_directory && self.has_several_threads() {
             return false;
@@ -128,9 +132,10 @@ impl Call {
 
     /// Whether the caller's process may have several threads.
     ///
-    /// For such a process, `/proc` cannot [prove](crate::callers::threads) that a thread which goes on computing has
-    /// processed its reply. Only the thread's next request proves that. So such a caller may cache only the names of
-    /// directories, and without their attributes: it must then request the attributes to continue its path.
+    /// The kernel shows only the sum of the times that such threads have spent in user mode. So if the caller goes on
+    /// computing without a sleep, only its next request proves that it has processed a reply. The mount can force that
+    /// request only for a directory: it lets the kernel cache the name but not the attributes, which the caller needs
+    /// to continue its path.
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
@@ -158,7 +163,8 @@ impl Call {
         names.wait_until_processed(ids.clone()).await;
 
         // The kernel gives the remaining cache time of a renamed name to the new name, which therefore needs a grant.
-        // Go on as soon as the new name proves fit for caching, or else when that grant has expired.
+        // The mount cannot prevent that caching, but can delay the reply to the rename. So unless the new name passes
+        // `may_cache`, wait until its cache time has run out.
         for (id, to) in grants {
             let Some(to) = to else { continue };
             let Some(moved) = names.grants().copy(id, to) else { continue };
@@ -171,8 +177,8 @@ impl Call {
             }
         }
 
-        // A name's parent may have been moved by another mount. The kernel may then know that parent under several FUSE
-        // node ids, and updates the names under only one of them. So the grants there stay until they expire.
+        // If another mount has moved a name's parent, the kernel may know that parent under several FUSE node ids, and
+        // cache the name under each. It updates the name under only one id, so such a grant stays until it expires.
         ids.retain(|id| self.has_one_node(id.parent));
         names.end_with_reply(ids, self.caller());
     }
@@ -211,7 +217,8 @@ impl Call {
     }
 
     /// Whether the cached name is right: it leads where the kernel thinks, and the kernel has the inode's current mode,
-    /// owner and link count. An inode with an ACL never passes, because nothing shows whether a cached ACL is current.
+    /// owner and link count. Those matter because calls such as `chmod` use the kernel's values, which only a new
+    /// lookup would update. An inode with an ACL never passes, because nothing shows whether a cached ACL is current.
     async fn is_right(&self, name: &CachedName) -> bool {
         let CachedName { at, found } = name;
         let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;

@@ -4,14 +4,18 @@
 //! two bits. If this mount is the upper layer of an overlayfs, that rule is wrong in two cases, and FUSE has no flag
 //! for either (docs/kernel.md has the sources):
 //!
-//! * A *copy-up*, with which overlayfs copies a file to its upper layer, must lose nothing. It sets the capabilities,
-//!   the size, the mode and the owner, in this order, so the state machine would drop what the earlier steps have set.
-//!   The mount recognizes a copy-up by a missing request. Before a real `truncate` or `chown`, the kernel reads the
-//!   file's capabilities, and during a copy-up it does not. So the mount records the thread that has just set
-//!   privileges, the *setter*, and a read of the capabilities clears that record. If the record is still there at the
-//!   setter's next change, that change belongs to a copy-up.
+//! * A *copy-up*, with which overlayfs copies a file to its upper layer, must lose nothing. It creates a file without a
+//!   name, and sets the capabilities, the size, the mode and the owner, in this order. So the state machine would drop
+//!   what the earlier steps have set.
 //! * A user's write through an overlay must drop the bits, but it comes with the credentials of root, who has mounted
 //!   the overlay. So the mount reads the rights of the thread itself from `/proc`.
+//!
+//! The mount recognizes a copy-up by a missing request: the kernel reads a file's capabilities before a real `truncate`
+//! or `chown`, but not between the steps of a copy-up.
+//!
+//! 1. A thread sets the capabilities or the mode. The mount records that thread as the file's *setter*.
+//! 2. Any read of the capabilities clears the record (`getxattr` in `requests.rs`).
+//! 3. The thread changes the size or the owner. If it is still the setter, the change is a step of a copy-up.
 
 use super::call::Call;
 use super::permissions::NOBODY;
@@ -63,8 +67,8 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
-        // While a truncation that may extend the file is running, the kernel discards other replies about the inode.
-        // The guard `_resize` records that state for the other requests, until this function returns.
+        // During a truncation that extends the file, the kernel discards all other replies about the inode. While the
+        // guard `_resize` exists, the mount therefore brings the kernel a larger size by a notification.
         let may_extend = changes.size.is_some_and(|size| size > 0);
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
@@ -76,8 +80,9 @@ impl Call {
         let is_copy_up = previous_setter == Some(setter);
         let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
 
-        // Before a write that must drop privileges, FUSE sends a request without any changes. For that request and for
-        // a truncation, the kernel's decision `keeps_setuid` is not enough: a root must also have the right itself.
+        // Before a write that must drop privileges, FUSE sends a request without any changes. Through an overlay, that
+        // request and a truncation come with the credentials of root, whoever the caller is. So for these two, do not
+        // rely on `keeps_setuid` alone, but check the thread's own rights too.
         let precedes_write = changes == AttributeChanges::default();
         let mut call = self.into_writer(keeps_setuid);
         if precedes_write || changes.size.is_some() {
@@ -96,9 +101,10 @@ impl Call {
             let name = Bytes::from_static(CAPABILITIES);
             call.submit(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
         }
-        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step. For a regular
-        // file that is safe only while it has no name, as during a copy-up: no other mount can then change the file
-        // between the steps. overlayfs copies special files under a name, but their privileges have no effect.
+        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step. But a setter's
+        // `chown` keeps the privileges, and must not keep any that another mount has set in between. So record a setter
+        // only for a file without a name, which no other mount can reach, or for a special file: overlayfs copies those
+        // under a name, but their privileges have no effect.
         let is_special = !matches!(changed.kind, FileKind::File | FileKind::Directory);
         if sets_mode && (is_special || call.handles().is_nameless(ino)) {
             call.handles().replace_privilege_setter(ino, Some(setter));

@@ -3,10 +3,10 @@
 //! Two kinds of calls must not wait:
 //!
 //! * `df` must answer meanwhile, and so must `ls -l` of the directory above the mount. Both examine the mount point. So
-//!   during an outage, requests about the mount's root get the last answers that the mount has seen. But the kernel
-//!   also checks permissions with those attributes, and the permissions may have changed since. So the mount marks the
-//!   caller as *unchecked* in that directory. The caller's next lookup, listing or read of an extended attribute there
-//!   waits for the majority, and checks the permissions again.
+//!   during an outage, requests about the root of the mount, or of a bind mount of it, get the *last known* answers
+//!   instead of *current* ones. But the kernel also checks permissions with those attributes, and the permissions may
+//!   have changed since. So the mount marks the caller as *unchecked* in that directory. The caller's next lookup,
+//!   listing or read of an extended attribute there waits for the majority, and checks the permissions again.
 //! * A killed process must be able to end meanwhile, although its exit normally waits until its locks are released and
 //!   its mapped pages are written back.
 //!
@@ -40,8 +40,9 @@ pub const UNCHECKED: u64 = 1 << 60;
 pub const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// When a call has taken this long, the mount checks whether the majority is lost.
 const SUSPICION_TIME: Duration = Duration::from_secs(1);
-/// Even during an outage, the first call of a thread waits this long for a current answer before it gets the last known
-/// one. That is longer than `keelfs doctor` waits for a mount, so that the mount does not look healthy to it.
+/// Even during an outage, a call waits this long for a current answer before it gets the last known one, unless its
+/// thread has just got such an answer. That is longer than `keelfs doctor` waits for a mount, so that the mount does
+/// not look healthy to it.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 /// How often a request checks whether the processes that wait for it are ending.
 const EXIT_POLL: Duration = Duration::from_millis(500);
@@ -113,8 +114,8 @@ impl Call {
         };
         let current = async {
             let opened = self.open_checked(self.ino(inode), 0).await?;
-            // Even now, the kernel may have checked this open with the last known attributes of an earlier reply. The
-            // caller then has a mark, which passes to the handle.
+            // The cluster has answered, but the outage may have ended only after the kernel had checked this open with
+            // last known attributes. The caller is then marked as unchecked, and that mark passes to the handle.
             Ok(Opened { is_unchecked: self.take_unchecked(self.ino(inode)), ..opened })
         };
         self.or_in_outage(current, last_known).await
@@ -215,8 +216,8 @@ impl Call {
         self.or_in_outage(written, async |outage: &Outage| wait_for_outage_and(outage, is_abandoned).await).await
     }
 
-    /// Mark the caller as unchecked in this directory. Root needs no mark. Returns `false` if there is no space for the
-    /// mark, so that the caller must not get the last known permissions.
+    /// Mark the caller as unchecked in this directory. The superuser needs no mark. Returns `false` if there is no
+    /// space for the mark, so that the caller must not get the last known permissions.
     fn note_unchecked(&self, outage: &Outage, directory: Ino) -> bool {
         self.credentials.uid == 0 || outage.note_unchecked(directory, self.tid)
     }

@@ -1,12 +1,15 @@
 //! The names that the kernel may have cached. A *grant* records one reply that lets the kernel cache a name.
 //!
-//! A grant goes through these steps:
+//! The kernel sends each request on behalf of a program's thread, which sleeps until the reply. When that thread next
+//! runs, it *processes* the reply: it updates the kernel's cache. That can be much later, and the kernel does not
+//! report it. So a grant goes through these steps:
 //!
 //! 1. It is added before the reply is sent. It has no expiry yet, because the kernel counts the cache time from when
 //!    the thread processes the reply.
-//! 2. The mount learns that the thread has processed the reply, usually by its next request. The grant gets its expiry.
-//! 3. The grant expires. It ends earlier if this mount removes or renames the name. The kernel then updates its cache
-//!    itself, when the thread processes the reply to that change.
+//! 2. The mount gets proof that the thread has processed the reply: usually the thread's next request, or else its
+//!    [progress](crate::callers::threads) in `/proc`. The grant gets its expiry.
+//! 3. The grant expires. It ends earlier if a program removes or renames the name through this mount: the kernel drops
+//!    or moves the cached name itself, when that program's thread processes the reply to the change.
 //!
 //! Nothing here reads a clock, so a model can drive it. Times are durations on the kernel's monotonic clock.
 
@@ -17,7 +20,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The limit of grants. It is more than the number of lookups that a mount can answer within the cache time of a name.
+/// The limit of grants. It only bounds the memory: a mount cannot answer this many lookups within one cache time.
 const GRANTS_MAX: usize = 10_000;
 
 /// What a reply has let the kernel cache.
@@ -57,8 +60,8 @@ struct Grant {
 /// A reply that its thread may not have processed yet.
 struct Reply {
     requester: Requester,
-    /// The mount takes a sleep of the thread as proof that it has processed the reply. But the thread also sleeps while
-    /// it waits for the reply, so the proof counts only once this is set.
+    /// Until the reply is sent, [`NameGrants::unprocessed`] does not offer its thread for a look into `/proc`. The
+    /// thread would be found asleep, waiting for the reply, and a sleep counts as proof that the reply is processed.
     is_sent: bool,
     effect: Effect,
 }
@@ -129,7 +132,7 @@ impl NameGrants {
         Some(copy)
     }
 
-    /// The kernel stops using these names when it processes the reply to this request.
+    /// Let these grants end when the requester has processed the reply to its change, which removes or moves the names.
     pub fn end_with_reply(&mut self, ids: Vec<GrantId>, requester: Requester) {
         self.expect_reply(requester, Effect::Ends(ids));
     }
@@ -152,8 +155,8 @@ impl NameGrants {
         }
     }
 
-    /// Record that the reply to this request was processed. If its thread has sent a later request meanwhile, that has
-    /// already been recorded, and nothing happens.
+    /// Record that the reply to this request was processed. Nothing happens if the thread has sent a later request
+    /// meanwhile, because [`NameGrants::note_request`] has then applied the reply's effect already.
     pub fn note_processed(&mut self, requester: Requester, now: Duration) {
         let Requester { thread, arrived } = requester;
         if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {

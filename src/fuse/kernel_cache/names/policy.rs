@@ -1,8 +1,9 @@
 //! Which names the kernel should cache.
 //!
-//! A cached name saves lookups. But the mount cannot make the kernel drop the name, so another client that changes it
-//! must wait until it has expired, for up to 50 ms. So the kernel gets to cache only names that are in repeated use,
-//! and that other clients are unlikely to change.
+//! A cached name saves lookups. But the mount cannot make the kernel drop the name. So if another client renames or
+//! removes it, that change must *wait for the name*: it completes only when the name has expired, up to 50 ms later.
+//! The kernel therefore gets to cache only names that are in repeated use, and that other clients are unlikely to
+//! change.
 
 use super::grants::CachedName;
 use crate::kernel_cache::expiring::Expiring;
@@ -66,8 +67,8 @@ impl Policy {
         self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
-    /// Record that somebody has been waiting for a name since `begun`. A second wait soon after the first pauses all
-    /// caching. Waits that overlap count as one.
+    /// Record that a change, or a request of the kernel, has been waiting for a name from `begun` until `now`. A second
+    /// wait within [`PAUSE_TIME`] after the first pauses all caching. Waits that overlap count as one.
     pub fn note_wait(&mut self, begun: Instant, now: Instant) {
         let is_second_wait = self.last_wait_end.is_some_and(|last_end| {
             let overlaps_last = begun <= last_end;
