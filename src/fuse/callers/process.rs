@@ -1,5 +1,5 @@
-//! One process, as `/proc/<pid>/stat` shows it. The mount reads processes to find out which callers have lost a lock or
-//! queued changes.
+//! One process, as `/proc/<pid>/stat` shows it. The mount reads this to find out which callers are affected when a lock
+//! is lost, or when the changes that write-behind has queued are lost.
 //!
 //! The *SID* of a process is the id that setsid(2) assigns, and that children inherit.
 
@@ -75,7 +75,8 @@ impl Process {
     /// The process that had the id `pid` at the time `since`, if it still runs. A process that has started later has
     /// only reused the id. Blocks as [`Process::read`] does.
     pub fn still_running(pid: u32, since: Ticks) -> Option<Process> {
-        // A process id is also the id of a thread. Unlike `read`, `of_thread` handles the id 0 of other pid namespaces.
+        // `read` would fail for the id 0, which stands for other pid namespaces. `of_thread` handles that id, and
+        // accepts any other process id too, because a process has the id of its main thread.
         Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
     }
 

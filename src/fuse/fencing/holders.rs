@@ -1,8 +1,9 @@
 //! The processes that rely on the locks of this mount. When the mount's session ends, its locks are *lost*, and the
 //! changes of these processes must fail.
 //!
-//! A holder is recorded from the grant of its lock until the cluster has confirmed the release. The record outlasts the
-//! unlock, because only the cluster's answer shows whether the lock had been lost before.
+//! A holder is recorded from the grant of its lock until the cluster has answered the release. The record outlasts the
+//! program's unlock, because the session may have ended without the mount knowing yet. The mount may learn only from
+//! the answer to the release that the lock was lost, and must then still know the holder.
 
 use crate::callers::lineage::Lineage;
 use crate::callers::process::{Process, Ticks};
@@ -82,8 +83,10 @@ impl Holders {
         of_file.into_iter().flatten().any(|holder| holder.includes(process))
     }
 
-    /// Remove each holder of this file for which `is_done` is true, and pass it to `before_removal`. That callback runs
-    /// under the mutex. So another thread either still finds the holder, or sees all that the callback has done.
+    /// Remove each holder of this file for which `is_done` is true, and pass it to `before_removal`.
+    ///
+    /// If the holder's lock was lost, `before_removal` marks the holder's open files, so that changes through them
+    /// still fail. It runs under the mutex. So a thread that checks a change finds either the holder or the marks.
     pub fn remove(&self, ino: Ino, is_done: impl Fn(&LocalHolder) -> bool, before_removal: impl Fn(LocalHolder)) {
         let mut sessions = self.0.lock();
         for files in sessions.values_mut() {

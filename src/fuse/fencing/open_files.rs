@@ -27,11 +27,12 @@ const MAPPERS_MAX: usize = 64;
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
 struct OpenFile {
-    /// The id of the process that has opened the file. `None`: it cannot be identified.
+    /// Who has opened the file. `None`: the opener cannot be identified.
     ///
-    /// A request names only the thread, which may end before the file is closed, so the mount looks up the process in
-    /// `/proc`. For a read-only handle it saves that cost, and stores the id of the thread. That id equals the id of
-    /// the process only if the thread is the main thread.
+    /// A request names only the thread, which may end before the file is closed. So for a writable handle, the mount
+    /// looks up the thread's process in `/proc`, and stores the id of the process. No data can be written through a
+    /// read-only handle, so for such a handle the mount saves that lookup, and stores the id of the thread. The two ids
+    /// are equal only for the main thread.
     opener: Option<u32>,
     opened: Opening,
     /// The file is open for reading and writing, as a writable shared mapping needs.
@@ -109,8 +110,8 @@ impl OpenFiles {
         self.0.lock().get(&(ino, handle)).map(|file| file.opened)
     }
 
-    /// The mappers that the mount must still look up and [add](OpenFiles::add_mapper), when pages of this file are
-    /// read. They may be the openers of the file's handles, and the `reader` of the pages, if it is known.
+    /// The possible mappers of this file that are not recorded yet. The mount must look them up in `/proc`, and
+    /// [add](OpenFiles::add_mapper) them. `reader`: the thread that is reading pages of the file now, if any.
     pub fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {

@@ -87,8 +87,9 @@ impl ForeignMarker {
         if let Some((_, boot)) = self.0.to_string_lossy().rsplit_once(BOOT_MARK) {
             return boot == boot_id();
         }
-        // The markers of earlier releases have no boot in their name. Such a marker is of this boot if it was written
-        // since the boot. A change of the clock can falsify that, so a locked marker counts whatever its age.
+        // The markers of earlier releases have no boot in their name. Such a marker is of this boot if it is locked,
+        // because no lock survives a reboot. For an unlocked marker, only its age can tell, although a change of the
+        // clock can falsify the age.
         let modified = self.0.metadata().and_then(|file| file.modified()).ok();
         let age = modified.and_then(|time| time.elapsed().ok());
         // A marker whose age is unknown is kept too.

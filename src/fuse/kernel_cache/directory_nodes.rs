@@ -1,20 +1,23 @@
 //! Chooses the FUSE node id of each directory, so that the kernel can follow when another mount moves a directory.
 //!
-//! The kernel knows a directory as a *node* (no node of the cluster), whose id is usually the inode number. It allows
-//! that node only one name. Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the
-//! kernel must move the node from `a` to `b` in its cache. The move needs two locks (`__d_unalias`). If one is taken,
-//! as it always is during a `rename` between directories, the lookup fails with `ESTALE`, and the kernel repeats the
-//! system call once. The mount makes sure that this second try succeeds:
+//! In this file, a *node* is FUSE's word for the kernel's object for an inode, and never a server. The id of a node is
+//! usually the inode number. The kernel allows the node of a directory only one name.
 //!
-//! 1. The first lookup gets the known node, so that the kernel tries the move. A move is best, because working
+//! Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the kernel must *move* the
+//! node from `a` to `b` in its cache. The move needs two locks, for which the kernel does not wait (`__d_unalias`). If
+//! either lock is held, as it always is during a `rename` between directories, the lookup fails with `ESTALE`, and the
+//! kernel repeats the system call once. The mount makes sure that this second try succeeds:
+//!
+//! 1. The first lookup gets the existing node, so that the kernel tries the move. A move is best, because working
 //!    directories and inotify watches follow the node.
-//! 2. The kernel does not report whether the move has worked. But after a success, the thread's next request is about
-//!    the moved directory, because the mount has not let the kernel cache its attributes.
+//! 2. The kernel does not report whether the move has worked, so the mount infers that. It does not let the kernel
+//!    cache the attributes of `d`. After a successful move, the thread goes on to use `d`, and must ask for them. So a
+//!    next request about `d` shows a success.
 //! 3. Any other next request means that the move may have failed. The thread's lookups then get a *duplicate* of each
 //!    moved directory: the same inode with a new node id, which the kernel need not move.
 //!
-//! The kernel may cache no attributes of a directory with duplicates, so all duplicates are current. `stat` shows the
-//! same inode number for all of them.
+//! The kernel keeps separate attributes for each duplicate. So that none of them is stale, the mount lets it cache no
+//! attributes of a directory with duplicates. `stat` shows the same inode number for all duplicates.
 
 use super::expiring::Expiring;
 use super::inode::Caller;
@@ -175,11 +178,16 @@ impl NodeTable {
             return node.id;
         }
 
-        // The move must not be tried if this is already the kernel's second try. Nor must it be tried if the kernel
-        // still has `parent` below the directory: the system call would fail with ELOOP, and would not be repeated.
+        // The node may be in another parent, so replying with it would make the kernel try a move. That must be avoided
+        // in two cases:
+        //
+        // * This is already the second try of the system call, so the program would get the `ESTALE`.
+        // * The kernel would have to move the node below itself. For example, another mount has turned `d/p` into
+        //   `p/d`, and the kernel still has `p` in `d`. The call would fail with `ELOOP`, and would not be repeated.
         let move_would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
-        // If `parent` has duplicates, the kernel may have the directory in another one of them. The directory then gets
-        // a duplicate too, because a move would change the `..` of all processes that work in the directory.
+        // Suppose that the parent has the two nodes P1 and P2, the kernel has the directory in P1, and this lookup is
+        // in P2. A move to P2 would change the `..` of all processes that work in the directory. So P2 gets its own
+        // duplicate of the directory.
         let is_duplicate_of_parent = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
         let is_in_duplicate = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_duplicate_of_parent));
         let needs_duplicate = move_would_fail || is_in_duplicate;
@@ -191,13 +199,15 @@ impl NodeTable {
             return duplicate;
         }
 
-        // Let the kernel try the move. If the node was placed after this lookup arrived, as by a rename of this mount,
-        // the lookup may have found the old name. So `parent` is then not recorded as the target of a move. Without
-        // that record the mount cannot learn the outcome, so it assumes that the kernel repeats the system call.
+        // Reply with the existing node, and let the kernel try the move.
         if caller.arrived > node.placed {
+            // The thread's next request will show the outcome to `note_request`.
             self.node(node.id).may_have_left = true;
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
         } else {
+            // The node was placed while this lookup was running, as by a rename of this mount. The lookup may have
+            // found the name from before that rename, so `parent` must not be recorded as the node's new place. Without
+            // a recorded move the mount cannot learn the outcome, so it assumes that the kernel repeats the call.
             self.note_retry(caller.tid);
         }
         node.id

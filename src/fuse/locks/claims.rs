@@ -41,7 +41,9 @@ impl LockTable {
     }
 
     /// Record that the cluster has granted the claim in this session. With `None`, the outcome of the claim is unknown.
-    /// The lock request that needs the claim must be pending in this table, or the claim would count as unused.
+    ///
+    /// The program's lock request that needs the claim must already be entered in this table. Otherwise
+    /// [`LockTable::take_unused_claim`] could find no user of the new claim, and have it released.
     pub fn set_claimed(&self, ino: Ino, session: Option<SessionId>) {
         let claim = session.map_or(Claim::Unknown, Claim::GrantedIn);
         self.state.lock().claims.insert(ino, claim);
@@ -90,8 +92,9 @@ impl TableState {
         if self.claims.contains_key(&ino) {
             return true;
         }
-        // If an earlier `fcntl` request is still recorded, decide as for that request. Only without one does it matter
-        // whether the file's name is that of an index.
+        // The table has an entry for each requester of locks on the inode, which says whether those locks are kept
+        // under a claim. All `fcntl` locks on the inode must be kept in the same place, so follow an existing entry.
+        // Only for the first request does it matter whether the file is recognized as an index.
         let mut entries = self.entries.get(&ino).into_iter().flatten();
         match entries.find(|entry| matches!(entry.requester.owner, LockOwner::Posix(_))) {
             Some(earlier) => earlier.is_claimed,

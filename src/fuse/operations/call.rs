@@ -49,7 +49,7 @@ impl Call {
         for name in &root.path {
             match self.ask(ask::lookup(directory, name.clone())).await {
                 Ok(found) if found.kind == FileKind::Directory => directory = found.ino,
-                // No directory is at the path any more, so keep the former root.
+                // No directory is at the path any more, so the mount goes on showing the directory that was there last.
                 Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                     let message = format!(
                         "the mounted directory {} was moved or deleted; if it is created again, the mount shows the new one",
@@ -160,7 +160,8 @@ impl Call {
 }
 
 /// Extract the value that the caller expects from the answer to a query, or from the reply to a command. This fails
-/// only for a result of another type, which gets the same error number for a command as for a query.
+/// only if the result has another type. The error number for that failure does not depend on the [`CallKind`], so
+/// `Query` serves for commands too.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
     ask::typed(result).map_err(|failure| of_failure(&failure, CallKind::Query))
 }

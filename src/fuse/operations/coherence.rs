@@ -11,10 +11,12 @@
 //! 3. Thread B calls `lseek(SEEK_END)`. The kernel asks for the attributes, and the mount replies with 200.
 //! 4. A runs, and its reply updates the copy. So the kernel discards the reply to B, and `lseek` returns 100.
 //!
-//! To prevent that, the mount raises the size with a notification before it replies in step 3. A [`KernelInode`]
-//! records what the kernel may have, and decides which notifications are needed. Those for one reply are an
-//! [`Update`]. Each inode has an *update lock*, so that only one request at a time sends an update. This file sends the
-//! updates, and waits where a notification cannot help:
+//! To prevent that, the mount sends a notification in step 3, before it replies. The notification raises the size in
+//! the copy to 200. That is an update of the copy, so the kernel discards both replies, and `lseek` returns 200.
+//!
+//! A [`KernelInode`] records what the kernel may have, and decides which notifications are needed. The notifications
+//! for one reply are an [`Update`]. Each inode has an *update lock*, so that only one request at a time sends them.
+//! This file sends the notifications, and waits where they cannot help:
 //!
 //! * **The content has changed.** A notification drops the cached pages. The size rises only after the
 //!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
@@ -33,13 +35,14 @@
 //!   *unconditional*: the kernel never discards it, however old its size is. So replies with a larger size wait until
 //!   it is processed.
 //!
-//! The last three waits rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed
-//! its reply. So the mount also [checks permissions again](super::permissions) where they have changed. docs/kernel.md
-//! has the facts with their sources, and `kernel_cache/inode/tests` searches a model of them.
+//! The kernel does not say when a thread has processed its reply, so the last three waits assume that this takes at
+//! most [`PROCESS_TIME`]. If a thread is slower, the copy may keep an old mode or owner. So after these have changed,
+//! the mount [repeats the kernel's permission checks](super::permissions). docs/kernel.md has the facts with their
+//! sources, and `kernel_cache/inode/tests` searches a model of them.
 //!
-//! Cost: a notification blocks while the kernel is reading a page of the file, and only this process can answer that
-//! read. If this process is killed meanwhile, the mount hangs until `umount -f`. So a notification first waits a moment
-//! for such reads to end.
+//! Cost: a notification blocks while the kernel is reading a page of the file, and only the mount's process can answer
+//! that read. If the process is killed meanwhile, the read is never answered, and the mount hangs until `umount -f`. To
+//! make that rare, a notification first waits a moment for such reads to end.
 
 use super::call::Call;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
@@ -56,8 +59,8 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long a notification waits for the reads of pages to end, before it is sent nevertheless.
 const PAGE_READS_TIME: Duration = Duration::from_millis(100);
-/// How long a truncation waits for a notification that raises the size. A notification that takes longer has raised the
-/// size already, and only waits for a page.
+/// How long a truncation waits for a notification that raises the size. The kernel raises the size first, and only then
+/// may block on a page. So a notification that takes longer than this has raised the size already.
 const EXTEND_TIME: Duration = Duration::from_millis(200);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a reply or a notification waits for protected replies.
@@ -146,8 +149,8 @@ impl Call {
             sleep_until(until.into()).await;
         }
 
-        // Read the attributes only now. The kernel accepts the refresher's reply even after a change that this mount
-        // has made during the waits, so the reply must contain that change.
+        // Read the attributes only now, because this mount may have changed the file during the waits. The refresher's
+        // request begins after such a change, so the kernel would accept its reply even with older attributes.
         let found = self.attributes(ino).await?;
         // No refresh is needed if the kernel has got the smaller size meanwhile.
         let begin_if_needed =
@@ -235,10 +238,10 @@ impl Call {
     ///
     /// Returns `false` if the file has grown meanwhile, so that the pages should be read again.
     pub async fn before_short_read(&self, ino: Ino, offset: u64, head: &Head) -> bool {
-        // If the read begins beyond the end, this reply makes the kernel take the read's offset for the end of the
-        // file, and discard the unprocessed replies that have the real end. So let those go first, with one wait for
-        // each kind: replies with attributes that are already sent, protected replies, and replies to reads of earlier
-        // pages.
+        // Suppose that the file has shrunk to 100 bytes, and this read begins at 8192. Its reply is empty, so the
+        // kernel lowers its size to 8192. That is an update of the copy, so the kernel would then discard the
+        // unprocessed replies that have the real end at 100. So let such replies go first, with one wait for each kind:
+        // replies with attributes that are already sent, protected replies, and replies to reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
@@ -271,8 +274,11 @@ impl Call {
 
     /// Run a `change` that removes a name of the inode `seen`.
     ///
-    /// If other names remain, the kernel itself subtracts one from the link count when it processes the reply. Until
-    /// then no other reply may bring it the lower count, so this holds the update lock, and then delays those replies.
+    /// When the kernel processes the reply, it subtracts one from the link count in the copy. If another reply had
+    /// already lowered the count from 2 to 1, a file that still has a name would end up with 0. So this holds the
+    /// update lock during the change, and afterwards delays other replies until the kernel has subtracted.
+    ///
+    /// The last name needs neither step, because the count then ends at 0 in either order.
     pub async fn run_unlink<T, E>(
         &self,
         seen: &Attributes,
@@ -402,7 +408,8 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         notifier.extend(ino, min_size);
     }
 
-    // The update was recorded when it was planned. Record it again, because the steps above may have taken long.
+    // Other requests wait for a notification until some time after it was recorded. It was recorded when it was
+    // planned, but the steps above may have taken long. So record it again, to count that time from now.
     inodes.with(ino, |inode| {
         inode.size.is_extending = false;
         inode.note_invalidation(min_size, caller);

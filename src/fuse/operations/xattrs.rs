@@ -33,8 +33,8 @@ use std::time::{Instant, UNIX_EPOCH};
 /// The log shows at most so much of a value that was refused, in bytes.
 const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
-/// Nightly backups keep their records in attributes with this prefix. Lists omit them, because `rsync -X` would
-/// otherwise delete them.
+/// Nightly backups keep their records in attributes of the root with this prefix. Lists omit them, because `rsync -X`
+/// deletes each listed attribute of its destination that its source lacks.
 const NIGHTLY_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 /// The `security.*` attributes that the kernel checks by rules of their own. It may change them on behalf of a caller
@@ -108,8 +108,9 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            // The expected version 0 means "only if the file does not exist". The state machine refuses that with
-            // `EEXIST`, whereas `check_swap` would say `EBUSY`. So such a swap goes to the last arm, without the check.
+            // The expected version 0 means "only if the file does not exist", but a file whose attribute is being set
+            // does exist. The right error is the state machine's `EEXIST`, whereas `check_swap` would say `EBUSY`. So
+            // such a swap goes to the last arm, without the check.
             Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
@@ -129,8 +130,9 @@ impl Call {
 
     /// Refuse the swap of a running program (`ETXTBSY`), and a swap that has already lost (`EBUSY`).
     ///
-    /// Refusing a lost swap here saves the upload and an entry in the log. Only a version above the expected one proves
-    /// the loss. A lower version does not, because a change that write-behind has queued has no version yet.
+    /// Refusing a lost swap here saves the upload and an entry in the log. Versions only rise, so a version above the
+    /// expected one proves the loss. A lower version proves nothing: a write that write-behind has queued gets its
+    /// version only in the cluster, so the mount may show too low a version after such a write.
     async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
         let found = self.ask_for_change(ask::attributes(ino)).await?;
         // The kernel protects a running program only against an open for writing, and a swap needs no such open.
@@ -184,6 +186,8 @@ impl Call {
     /// caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
+        // While programs of this mount hold locks, `may_write` names the session for which it has checked the caller.
+        // Otherwise any session will do, so take the live one.
         let session = match self.may_write(None).await.map_err(failed)?.session() {
             Some(session) => session,
             None => self.proxy().session(self.deadline).await.map_err(failed)?,
@@ -261,15 +265,17 @@ impl Call {
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
 
-    /// Read an attribute. Every value for the kernel must come from here, because the mount must know which ACLs the
-    /// kernel has cached.
+    /// Read an attribute.
+    ///
+    /// The kernel caches each ACL that it reads, and the mount must then be stricter about letting it cache the inode's
+    /// attributes. So this counts the reads of ACLs, and every value for the kernel must come from here.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {
             self.inodes().with(ino, |inode| inode.begin_acl_read());
         }
         let value = self.ask(ask::xattr(ino, full_name(name))).await;
-        // The read has counted as a cached ACL from its start. If it has found no ACL, take that count back.
+        // The read was counted before its result was known. If it returns no ACL, take it out of the count again.
         if is_acl && value.is_err() {
             self.inodes().with(ino, |inode| inode.end_empty_acl_read());
         }

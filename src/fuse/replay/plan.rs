@@ -12,9 +12,12 @@
 //!   agrees with the present tree: an unlinked inode has no name left, and a moved inode is still at the target of the
 //!   rename. Otherwise the kernel is shown a *placeholder*, an inode that is not in the tree.
 //! * If a name is shown differently than it is now, the kernel drops the present inode at that name from its cache. A
-//!   file system that is mounted there is then unmounted, and an open file appears as deleted in `/proc`. So a mount
-//!   point gets only an event that tells its watchers to look again. So does an open file if the event is *late*: so
-//!   old that programs have had time to open the new name.
+//!   file system that is mounted there is then unmounted, and a file that is open there appears as deleted in `/proc`.
+//!   So a change of a mount point's name is not repeated. Nor is the change of an open file's name, if the event is
+//!   *late*: so old that programs have had time to open the file that has the name now.
+//!
+//! If a change is not repeated, the watchers are only told to *look again*: a call that sets the times raises
+//! `IN_ATTRIB` or `IN_MODIFY`, and needs no name to be shown differently.
 //!
 //! An inode is *known* if the kernel has it in its cache.
 
@@ -157,7 +160,7 @@ impl Planner<'_> {
         is_last_try: bool,
     ) -> Vec<ReplayStep> {
         let is_directory = event.file == FileKind::Directory;
-        // The kernel is shown a real inode only if it knows that inode, because nobody can watch any other.
+        // A real inode is shown for the sake of its watchers. An inode that the kernel does not know has none.
         let if_usable = |ino: Option<Ino>| ino.filter(|ino| !is_last_try && self.is_known(*ino));
         let real_or_placeholder = |ino| if_usable(ino).unwrap_or_else(|| self.mounted.replay.placeholder(is_directory));
         // `event.deleted` is the inode that was at the target, if it has lost its last name through this change.
@@ -188,11 +191,12 @@ impl Planner<'_> {
     /// The steps for an event that changes no name, such as a write. The watchers of the directory get the event with
     /// the `name` that the inode had at the change. The watchers of the inode get the event wherever the inode is now.
     async fn change_inode(&self, event: &Event, name: EventName) -> Result<Vec<ReplayStep>, Failure> {
-        // A close is replayed by opening the file for writing, and while a file is open for writing, nobody can execute
-        // it. So for an executable file, a placeholder is opened instead. That drops the present inode at the name, so
-        // the event is left out if another file is open there by now, or if a file system is mounted there.
+        // A close is replayed by opening the file for writing and closing it. Nobody could execute the file meanwhile,
+        // so an executable file is not opened itself: a placeholder is shown at its name.
         let executable = name.present.filter(|present| event.kind == EventKind::Close && is_executable(present));
         if let Some(executable) = executable {
+            // The placeholder makes the kernel drop the present inode at the name. Leave the event out if that would
+            // harm a mounted file system or an open file. `must_wait` has already checked the event's own file.
             let is_other_and_open = executable.ino != event.ino && self.mounted.files.handles().is_open(executable.ino);
             if is_other_and_open || self.is_mounted_on(&name) {
                 return Ok(Vec::new());
@@ -246,9 +250,10 @@ impl Planner<'_> {
         })
     }
 
-    /// The directory that contains a name of an event. For a name in the mount's root, the event's own number of the
-    /// directory may be wrong here: a client with a scoped certificate knows its root by another number than events do.
-    /// So that case is recognized by the path, which then has only its leading slash.
+    /// The directory that contains a name of an event, by the inode number that this mount uses.
+    ///
+    /// That is usually `site.directory`. But a mount with a scoped certificate knows its root by another number than
+    /// events do. So a name in the root is recognized by its path: `/a` has no second slash, whereas `/d/a` has one.
     fn directory(&self, site: &Site) -> Ino {
         let is_in_subdirectory = site.path.iter().skip(1).any(|byte| *byte == b'/');
         if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }

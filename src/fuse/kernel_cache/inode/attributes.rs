@@ -1,14 +1,21 @@
 //! Whether the kernel has accepted the attributes in a reply, and whether it may cache them.
 //!
-//! The kernel keeps a *copy* of each inode's attributes. Only a reply can give the copy a new mode, owner or link
-//! count, or a smaller size; a *notification*, which the mount sends without a request, cannot. But a reply is *in
-//! flight* until its thread, the *caller*, runs again, and the kernel [discards](super) it if another thread updates
-//! the copy meanwhile. For example, another machine runs `chmod`, and a `stat` here gets the new mode while a second
-//! thread finishes a write. So the mount delays such a reply until earlier updates are processed, and *protects* it:
-//! later updates wait until the reply is processed.
+//! The kernel keeps a *copy* of each inode's attributes. A *notification*, which the mount sends without a request, can
+//! raise the size in the copy. But for a new mode, owner or link count, or a smaller size, the kernel *needs* a reply.
+//! A reply is *in flight* until its thread, the *caller*, runs again. And the kernel [discards](super) the reply if
+//! anything else has updated the copy since the request began:
 //!
-//! The attributes are *settled* once the kernel has had them unchanged for [`SETTLE_TIME`]. No older reply is in flight
-//! by then, so the kernel may cache them. They are *steady* if the same holds for all attributes but the times.
+//! 1. Another machine changes the mode of a file from 644 to 600.
+//! 2. Thread A asks for the attributes, and the mount replies with 600.
+//! 3. Before A runs again, thread B finishes a write, which updates the copy.
+//! 4. The kernel discards the reply to A, and goes on checking permissions against 644.
+//!
+//! So the mount *protects* a reply that the kernel needs: later notifications and replies to writes wait until it is
+//! processed. If earlier ones are still in flight, the mount also *delays* the needed reply until they are processed.
+//!
+//! To let the kernel *cache* the attributes means to let it use the copy without a request, so the copy must certainly
+//! be current. The attributes are *settled* once the kernel has had them unchanged for [`SETTLE_TIME`]: no older reply
+//! is in flight by then. They are *steady* if the same holds for all attributes but the times.
 
 use super::known::{DecisiveAttributes, KernelInode, Steadiness};
 use super::replies::Caller;
@@ -21,14 +28,15 @@ impl KernelInode {
     /// Record that a reply with the newest attributes is about to be sent. `is_discarded`: a notification precedes the
     /// reply, so the kernel will discard it.
     ///
-    /// Returns the time until which to delay the reply, if the kernel needs it while the updates of other threads are
-    /// in flight. The kernel may discard this reply nevertheless. But those updates are processed after the delay, so
-    /// the kernel will accept the reply to the caller's next request.
+    /// Returns the time until which to delay the reply. A reply is delayed if the kernel needs it while notifications,
+    /// or replies to the writes of other threads, are in flight. The delay may not save this reply, because its request
+    /// has already begun. But it saves the reply to the caller's next request, which begins after those updates.
     pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
-        // The kernel may accept the reply, and so may get this size.
+        // The mount cannot see the size in the copy, and keeps an upper and a lower bound of it. The kernel may accept
+        // this reply, so the upper bound must cover the new size.
         self.size.upper_bound = self.size.upper_bound.max(new.size);
 
         // Protect a reply that the kernel needs, during the delay and until the caller has processed it.
@@ -43,11 +51,13 @@ impl KernelInode {
             self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
         }
 
-        // The lower bound of the kernel's size in case it discards the reply. `accept` overwrites the present bound.
+        // `accept` sets the lower bound to the new size. But if the kernel discards the reply, the copy keeps its old
+        // size. So first compute the bound that holds in both cases.
         let lower_bound_if_discarded = self.size.lower_bound.min(new.size);
 
-        // A reply that the kernel needs counts as accepted only if nothing is known to discard it. Any other reply
-        // always counts as accepted: a discard can at worst leave a smaller size in the copy.
+        // Decide whether to expect the new attributes in the copy from now on. If the kernel needs the reply and may
+        // discard it, `accepted` must stay as it is, so that the next reply counts as needed too. If the kernel does
+        // not need the reply, a discard can at worst leave too small a size, which the lower bound covers.
         let may_be_discarded = is_discarded || delay_until.is_some();
         let is_accepted = if needs_reply { !may_be_discarded } else { true };
         if is_accepted {
@@ -63,10 +73,10 @@ impl KernelInode {
     /// Record that a reply contains these attributes, and mark them as settled or steady if their time has come.
     /// Returns whether they are settled, and no cached page is outdated.
     ///
-    /// `drops_acls`: the request asks for the attributes themselves, and is not a lookup. Before such a request, the
-    /// kernel drops its cached ACLs of the inode. Only such a request can settle the attributes, because an older ACL
-    /// could otherwise be cached with them.
-    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, caller: Caller) -> bool {
+    /// `is_getattr`: the request asks for the attributes themselves, and is not a lookup. Only such a request can
+    /// settle the attributes. The kernel drops its cached ACLs of the inode before it, but not before a lookup, after
+    /// which an older ACL could stay cached with the new attributes.
+    pub fn settle(&mut self, replied: &Attributes, is_getattr: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
@@ -79,7 +89,7 @@ impl KernelInode {
         if is_undisturbed && !self.needs_reply() {
             self.caching.steady_sent.get_or_insert(self.now);
             let sent = *self.caching.sent.get_or_insert(self.now);
-            self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
+            self.caching.is_settled |= is_getattr && caller.arrived >= sent + SETTLE_TIME;
         }
         // With settled attributes, no reply with a larger size is in flight any more.
         if self.caching.is_settled {
@@ -87,10 +97,10 @@ impl KernelInode {
         }
 
         // A request for attributes also proves that the inode exists in the kernel, so that notifications reach it.
-        self.caching.is_created |= drops_acls;
+        self.caching.is_created |= is_getattr;
 
         // The attributes become steady after the same time, but a change of the times does not restart that wait.
-        if drops_acls && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
+        if is_getattr && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
             self.caching.steadiness = Steadiness::Steady;
         }
         self.caching.is_settled && !self.has_outdated_pages()
@@ -99,12 +109,14 @@ impl KernelInode {
     /// Record that the kernel may cache the attributes, under a lease that ends at this time.
     pub fn note_grant(&mut self, lease_end: Instant) {
         self.caching.granted = Some(lease_end);
-        // Any thread can now read cached pages without a request.
+        // Before the mount raises the size, it must wait for the threads that may be reading cached pages. It usually
+        // learns of them from their requests for the attributes. Now any thread can read without such a request.
         self.pages.readers.note(UNKNOWN_THREAD, self.now);
     }
 
     /// End the kernel's permission to cache the attributes, before the notification that drops them. Returns the end
-    /// of the lease of that permission. `None`: the kernel had no permission, and must not be notified.
+    /// of the lease of that permission. `None`: the kernel had no permission. It must then not be notified, because the
+    /// notification could make it discard a reply that it needs.
     pub fn revoke_grant(&mut self) -> Option<Instant> {
         let lease_end = self.caching.granted.take()?;
         // The notification makes the kernel discard the replies in flight, whichever thread they are for.
