@@ -1,7 +1,7 @@
 //! Cluster time: a monotonic clock in nanoseconds that only leaders advance. (LogCabin calls it ClusterClock.)
 //!
-//! A leader stamps each entry with the time of the last entry that it has stamped or applied, plus the time that has
-//! passed on its own monotonic clock since then.
+//! A leader stamps each entry with the time of its previous stamp, plus the time that has passed on its own monotonic
+//! clock since then. A stamp is never earlier than that of the last applied entry.
 //!
 //! Cluster time stands still while there is no leader, and a new leader continues from the last entry that it has
 //! applied. If there was no leader for longer than a failover takes, the new leader first asks the voters how much time
@@ -11,12 +11,13 @@
 //! Two entries may enter the log in another order than they were stamped. Cluster time is monotonic nevertheless,
 //! because the state machine never lets its time fall.
 //!
-//! If a leader loses its majority and later regains it, cluster time has advanced although no client could send
-//! anything. Code that measures the silence of clients must take this into account (`node::expiry`).
+//! Cluster time can advance while no client can be heard. For example, a leader loses its majority for a minute, and
+//! then regains it in the same term. Its next stamp is a minute later than its previous one, so every client seems to
+//! have been silent for a minute. The code that expires sessions must allow for that (`node::expiry`).
 //!
-//! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). So a
-//! leader that resumes after SIGSTOP adds the pause to the cluster time. If another leader was elected meanwhile, the
-//! entries of the old leader are never committed.
+//! The same happens if the leader's process is stopped by SIGSTOP, because its monotonic clock, `CLOCK_MONOTONIC`,
+//! keeps running. The leader then adds the pause to the cluster time. The pause cannot be counted twice: if another
+//! leader was elected meanwhile, the entries that the old leader stamps after the pause are never committed.
 
 use keelfs_fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;

@@ -41,9 +41,8 @@ struct KeptEvents {
     events: VecDeque<(SessionId, Event)>,
     /// The total size of `events`.
     bytes: usize,
-    /// The history is complete for the entries after `oldest`, up to and including `through`. So `oldest` is the lowest
-    /// index after which a watcher may ask. The events of that entry itself may be dropped already.
-    oldest: LogIndex,
+    /// The history has all events of the entries after `complete_after`, up to and including `through`.
+    complete_after: LogIndex,
     through: LogIndex,
     /// One channel for each path on which requests wait, so that an event wakes only the requests that it concerns. To
     /// wake them, the index before the event's entry is sent, and the channel is closed.
@@ -90,7 +89,7 @@ impl History {
             && let Some((_, event)) = kept.events.pop_front()
         {
             kept.bytes -= event.bytes();
-            kept.oldest = event.index;
+            kept.complete_after = event.index;
         }
     }
 
@@ -99,8 +98,8 @@ impl History {
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
         // A deliberate bug that the tests must find: watchers are not told that events are missing.
-        let oldest = if bugs::is_enabled(Bug::HistoryWithGap) { kept.oldest } else { applied };
-        *kept = KeptEvents { oldest, ..KeptEvents::empty_after(applied) };
+        let complete_after = if bugs::is_enabled(Bug::HistoryWithGap) { kept.complete_after } else { applied };
+        *kept = KeptEvents { complete_after, ..KeptEvents::empty_after(applied) };
     }
 
     /// The events at or below the path `top` after the entry `after`. If there are none, waits for some until `until`.
@@ -118,9 +117,11 @@ impl History {
         loop {
             let subscription = {
                 let mut kept = self.0.lock();
-                // During a wait, events of other paths may have filled the history, and pushed out the entry `after`.
-                // That must not fail this request. So skip the entries that are known not to concern it: those before
-                // the event that has woken it, or all entries if the wait has timed out.
+                // Suppose that this request has waited for `/a` after entry 41, while events of `/b` have pushed the
+                // entries up to 900 out of the history. Reading after 41 would now fail, although the watcher has
+                // missed nothing. So `after` moves past the entries that cannot concern `top`. The first event that may
+                // concern `top` wakes the request, so these are the entries before that event, or all entries if the
+                // request was not woken.
                 if let Some(wakeup) = &waiter.wakeup {
                     // Waking closes the channel, and `has_changed` fails on a closed channel.
                     let was_woken = wakeup.has_changed().is_err();
@@ -145,13 +146,19 @@ impl History {
 
 impl KeptEvents {
     fn empty_after(applied: LogIndex) -> KeptEvents {
-        KeptEvents { events: VecDeque::new(), bytes: 0, oldest: applied, through: applied, waiting: BTreeMap::new() }
+        KeptEvents {
+            events: VecDeque::new(),
+            bytes: 0,
+            complete_after: applied,
+            through: applied,
+            waiting: BTreeMap::new(),
+        }
     }
 
     /// The next answer for [`History::wait`], which may be empty. It has either all events of an entry, or none.
     fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
-        if after < self.oldest {
-            return Err(Gap::Gone { oldest: self.oldest });
+        if after < self.complete_after {
+            return Err(Gap::Gone { oldest: self.complete_after });
         }
         let first = self.events.partition_point(|(_, event)| event.index <= after);
         let mut events = Vec::new();

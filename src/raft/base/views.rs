@@ -42,8 +42,9 @@ impl Views {
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
         // The task that frees bodies first reads the newest state, then takes the lock to read the views, and spares
-        // the bodies to which any of these states refers. To prevent a race with that task, the state is read under the
-        // lock here. There are then two cases:
+        // the bodies to which any of these states refers. If this function read its state before taking the lock, a
+        // file could be deleted in between, and the task could free the file's bodies without seeing the new view. So
+        // the state is read under the lock, which leaves two cases, both safe:
         // * The task gets the lock after this function, and finds the new view.
         // * The task had the lock before, so its state is not newer than the view. A body that was dead in the task's
         //   state is dead in the view too.

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 /// leader, but which receives no entries, would keep its lease and block every change.
 const HEARING_TIME: Duration = Duration::from_millis(100);
 
-/// One process of a node. A restarted node is a new holder, because it has forgotten which answers its clients cache.
+/// One run, or start, of a node. A restarted node is a new holder, because it has forgotten which answers its clients
+/// cache. The lease of its previous run may last for a while beside the new one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HolderId {
     pub node: NodeId,
@@ -53,9 +54,10 @@ impl Holders {
             }
         }
 
-        // A node that was late and has not caught up gets no new lease. Before it asks again, it must have heard the
-        // present end of the log. But `behind` is kept by node, so the late holder may have been another run of the
-        // node. A run that still has a lease of its own is therefore not refused.
+        // A node in `behind` gets no new lease until it has heard the entry that is noted there. Each refusal moves
+        // that entry to the present end of the log, so the node must catch up between two of its requests.
+        //
+        // A run that has a lease is not refused. If its node is in `behind`, the ended lease was that of another run.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
         let has_lease = self.holders.contains_key(&id);

@@ -24,8 +24,9 @@
 //!
 //! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!
-//! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. The monotonic clock stands still
-//! while a machine is suspended, so a suspension ends that machine's leases.
+//! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. But the monotonic clock stands
+//! still while a machine is suspended, so after a suspension, a lease that has ended would still seem valid to its
+//! holder. A machine therefore watches for suspensions, and treats its leases as ended after one.
 //!
 //! `tests/models/leases.rs` searches a model of these rules for a stale read. Each `Bug::…` below is a deliberate bug
 //! that breaks one rule. Only tests enable these bugs, to show that they find the stale read.
@@ -100,10 +101,11 @@ struct LeaseTable {
     run: u64,
     /// The last entry that this node has reported to the leader as heard.
     reported: u64,
-    /// The last entry whose report need not be repeated, because the leader has answered the report, or the response to
-    /// an append has carried it.
+    /// The last entry whose report is not repeated, because the leader has answered the report, or the response to an
+    /// append has carried it. If such a response is lost, the next renewal of the lease makes up for the report.
     delivered: u64,
-    /// Until then, the next report waits for the response to an append, which can carry it.
+    /// When new entries must be reported in a separate request, unless the response to an append carries their report
+    /// earlier. `None`: at once.
     report_by: Option<Instant>,
     /// When a reader last wanted an answer from this node's state.
     last_read: Option<Instant>,
@@ -235,8 +237,8 @@ impl Leases {
             let now = Instant::now();
             let touched = table.touches.examine(&self.published.state());
             table.clients.add(touched, now);
-            // An entry may wait for a preview of the state before it. Only clients need to know what the entry touches:
-            // without them, an entry is heard as soon as it arrives.
+            // What an entry touches may depend on the state before it, which `run_previews` computes. That work is
+            // needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
             if table.touches.is_waiting() && table.clients.any_has_lease(now) {
                 self.preview_wanted.notify_one();
             }
@@ -273,13 +275,17 @@ impl Leases {
         self.table.lock().announce(committed, Instant::now())
     }
 
-    /// Like [`Leases::announce`], for the commit index in a message to a follower. The message needs the announced
-    /// entry's whole log id, with its term. A wrong term would make the follower delete a good entry.
+    /// Like [`Leases::announce`], for the commit index in a message to a follower. `None`: the term of the announced
+    /// entry is unknown.
     ///
-    /// The result gets the term of `committed`. That is right if the announced entry is `committed` itself, or is of
-    /// the leader's own term. Normally one of the two holds: only leases of the leader's own term can hold entries
-    /// back, and those leases begin after its first entry. But a broken clock may keep a lease of an earlier term
-    /// alive. The term is then unknown, and the result is `None`.
+    /// The message needs the announced entry's whole log id, and a wrong term would make the follower delete a good
+    /// entry. But only the term of `committed` is at hand. For example, the leader's term began with entry 40, and
+    /// entry 45 is committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is
+    /// announced, its term is unknown.
+    ///
+    /// Normally no holder keeps the announcement as far back as entry 39: the leases of earlier terms have ended before
+    /// the election, and a new holder counts as having heard the leader's whole log, which includes entry 40. Only a
+    /// broken clock can keep a lease of an earlier term alive.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut table = self.table.lock();
@@ -461,7 +467,8 @@ impl Leases {
         };
         // The state lacks entries that may touch the answer, but only those that somebody may have seen make it stale.
         // The leader knows what it has announced. A follower must assume that each entry that it has heard is visible.
-        // `heard` can fall again, as when a first client gets a lease, but a report that was sent cannot be taken back.
+        // The follower also needs `reported`, because `heard` can fall: without clients it counts all received entries,
+        // but once a client has a lease, only examined ones. The leader still relies on the earlier, higher report.
         let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
         let wait_for = last_missing.min(maybe_seen);
         if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
@@ -492,8 +499,8 @@ impl Leases {
             let now = Instant::now();
             let is_renewal_due = now >= renewal;
             // A client's lease must lie within that of this node. If this node has none, `note_reader` asks for one,
-            // and the client waits for it until the renewal is due. `own_end` alone would not notice that a suspension
-            // of the machine has ended this node's lease.
+            // and the client waits for it until the renewal is due. `note_reader` also notices if a suspension of the
+            // machine has ended this node's lease, whereas `own_end` looks only at the monotonic clock.
             let may_answer = self.note_reader().is_some();
             let own_end = if may_answer { self.own_end() } else { None };
             {
@@ -514,8 +521,9 @@ impl Leases {
         }
     }
 
-    /// Note that a client caches nothing that the commands of its session touch, from the command `first` on. This
-    /// holds as long as its present lease lasts.
+    /// Note which session is the client's own, for the rule "own changes". From the command `first` on, the client
+    /// itself drops what the commands of this session touch, so it need not be told about them. This holds as long as
+    /// the client's present lease lasts.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
         self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
     }
@@ -576,7 +584,8 @@ impl LeaseTable {
         let Some(leading) = leading else { return LeaseAnswer::default() };
         // What a node has heard of another leader says nothing about this one's entries.
         let heard = if leading.id.term == request.term { request.heard } else { 0 };
-        // A stopping node still records what the holder has heard, but extends no lease.
+        // A stopping leader extends no lease. It still calls `renew`, which records what the holder has heard, because
+        // committed entries may be waiting for that report.
         let wanted_end = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
         // The present end of the log is the entry that a new holder must apply before it answers anything.
         let first = self.received();

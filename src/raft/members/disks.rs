@@ -17,13 +17,19 @@
 //! ([`keelfs_log::FreeSpace`]). If a leader's reserve is used up too, it proposes nothing until there is space or
 //! another node leads.
 //!
-//! A follower without space accepts entries until only the last segment of its reserve is left. Then it answers
+//! A follower with a full disk stores the leader's entries in its reserve. It accepts entries with bodies until only
+//! the last segment of the reserve is left, and entries without bodies until [`VOTES_BYTES`] are left. Then it answers
 //! further entries with "full". It continues to vote, and catches up when it has space again, or has freed the data of
 //! the files that were deleted in the meantime.
 //!
-//! While a witness is full, a node that is far behind counts as full too. A witness frees bodies only when enough data
-//! nodes have them, so it may be waiting for that node. More entries would then use up the witness's reserve, and
-//! nothing could be committed until the node has caught up.
+//! Witnesses need one more rule. Suppose that the voters are the leader, a data node that is far behind, and a witness:
+//!
+//! 1. The witness may free bodies only when both data nodes have them. So its disk becomes full.
+//! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.
+//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its reserve.
+//! 4. When that reserve is used up, nothing can be committed until the lagging node has caught up.
+//!
+//! So while a witness is full, a node that is far behind counts as full too, and the leader refuses in step 2.
 //!
 //! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their
 //! disks differ.
@@ -50,7 +56,8 @@ pub const RECORD_BYTES: usize = 168;
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The last part of the reserve, which only votes and the few entries that Raft itself creates may use.
 const VOTES_BYTES: u64 = 1 << 20;
-/// A follower counts as lagging for so long after it has refused entries. The leader sends them again within this time.
+/// A follower counts as lagging for so long after it has refused entries. The leader retries sooner than that, so a
+/// follower that still has no space refuses again, and counts as lagging without a gap.
 const LAGGING_TIME: Duration = Duration::from_secs(10);
 /// How long a measurement of this node's disk is reused.
 const MEASURE_AGAIN: Duration = Duration::from_millis(50);
@@ -91,6 +98,7 @@ pub struct Disks {
     shortage: Notify,
 }
 
+/// What the peers have reported, and when this node has last acted on a lack of space.
 #[derive(Default)]
 struct KnownSpace {
     /// The last report of each peer, and when it arrived.
@@ -116,7 +124,8 @@ impl Disks {
         }
     }
 
-    /// The space on this node's disk.
+    /// The space on this node's disk. In the result, `free` excludes the reserve, `with_reserve` includes the reserve
+    /// except for its last segment, and `all` includes the whole reserve.
     pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
@@ -170,7 +179,7 @@ impl Disks {
     /// As a follower, set space aside for so many bytes of entries. `None`: they do not fit, together with the entries
     /// that are accepted and not written yet. The caller must keep the result until the entries are durable.
     ///
-    /// Entries with bodies must leave the last segment of the reserve. Entries without bodies may be deletions that
+    /// Entries with bodies may not use the last segment of the reserve. Entries without bodies may be deletions that
     /// free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs no space.
     pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
         // Count the bytes at once. If they do not fit, dropping `accepted` subtracts them again.

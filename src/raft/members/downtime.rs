@@ -1,20 +1,24 @@
-//! Downtime: how much time has passed since the last entry, while no cluster ran, or the cluster was idle.
+//! Downtime: the time between the last entry of one leader and the first entry of the next, if it is longer than a
+//! failover.
 //!
-//! Only leaders advance [cluster time](crate::base::clock), so without a leader it stands still. For example, a file is
-//! to expire in ten minutes, and the power fails for an hour. The file should expire when the cluster starts again, and
-//! not ten minutes later.
+//! Only leaders advance [cluster time](crate::base::clock), and a new leader continues from the *stamp*, the cluster
+//! time, of the last entry. So the time since that entry would be lost. For example, a file is to expire in ten
+//! minutes, and the power fails for an hour. The file should expire when the cluster starts again, and not ten minutes
+//! later. An idle cluster has the same problem when its leader fails, because its last entry may be old.
 //!
-//! So each node records the last cluster time that it has seen, with the time of its own wall clock. From that record,
-//! it can compute what the cluster time would be now. Before a leader stamps its first entry, it asks the voters for
-//! that time, and continues from the latest time that a majority confirms. Nothing expires early as long as fewer than
-//! a majority of the clocks are wrong. A leader that has itself seen a stamp a moment ago does not ask.
+//! So each node remembers the last stamp that it has seen, and when it saw that stamp. It also writes both to disk as
+//! its *record*, for use after a restart. The stamp plus the time since then is the node's *estimate* of what the
+//! cluster time would be now. Before a leader stamps its first entry, it asks the voters for their estimates, and
+//! continues from the latest time that a majority of the estimates reach. Nothing expires early as long as fewer than a
+//! majority of the clocks are wrong. If the leader has itself seen a stamp within [`DOWNTIME_MIN`], little time can be
+//! lost, and it does not ask.
 //!
-//! A record is valid for one term only. Within a term, cluster time passes like real time, but between two terms it may
-//! have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. A record from term 4 then gives a
-//! time that is 2 s ahead, and the deadlines that were set in term 5 would pass 2 s early. So the leader names the term
-//! of the last stamp that it has applied, and only nodes whose record is of that term answer. Cost: records are written
-//! once a second. If all nodes stop within a second after an election, no node may have a record of the new term yet.
-//! Then nobody answers, and the downtime is not counted.
+//! An estimate is valid for one term only. Within a term, cluster time passes like real time, but between two terms it
+//! may have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. An estimate from a stamp of
+//! term 4 is then 2 s ahead, and the deadlines that were set in term 5 would pass 2 s early. So the leader names the
+//! term of the last stamp that it has applied, and only nodes whose stamp is of that term answer. Cost: records are
+//! written once a second. If all nodes stop within a second after an election, no node may have a record of the new
+//! term yet. Then nobody answers, and the downtime is not counted.
 //!
 //! Nodes of an older release refuse the question, which counts as no answer.
 
@@ -155,8 +159,9 @@ impl Downtime {
         let is_first_of_term = saved.is_none_or(|saved| saved.record.term != term);
         let has_time_advanced = saved.is_none_or(|saved| saved.record.cluster != record.cluster);
         // If a power failure undoes a write that is not durable, the previous record remains. That usually does no
-        // harm, because both records lead to the same cluster time. But a record of an earlier term is useless, and a
-        // record from before the wall clock was set leads to a wrong time.
+        // harm: from one record to the next, `cluster` and `wall` advance alike, so both records give the same
+        // estimate. But a record of an earlier term is useless, and a record from before the wall clock was set gives
+        // a wrong estimate.
         let must_be_durable = was_clock_set || is_first_of_term;
         if !must_be_durable && !has_time_advanced {
             return None;

@@ -2,7 +2,6 @@
 //!
 //! Such a node cannot accept the entries that delete the files, and has no space for the new contents beside the old
 //! ones. So it asks the leader which of its bodies are *dead*: no file refers to them in the leader's applied state.
-//!
 //! All other bodies are *live*.
 //!
 //! Freeing dead bodies is safe although the node's own, older state refers to them:
@@ -10,8 +9,9 @@
 //! * The leader's state is committed, and a dead body never becomes live again. No later leader or crash undoes that.
 //! * The node applies at least that state before it answers a linearizable read, or serves as the leader.
 //! * A stale read of a freed body fails as with any missing body. It never returns other bytes.
-//! * A later leader may send an older Raft snapshot, which still refers to freed bodies. The [install](super::install)
-//!   of a snapshot does not need the bodies of entries that this node has applied.
+//! * After a restart or a failover, the leader may have applied fewer entries, and may send a Raft snapshot that still
+//!   refers to freed bodies. That does not block this node: the [install](super::install) of a Raft snapshot tolerates
+//!   missing bodies of entries that this node has applied.
 //!
 //! Cost: until the node has caught up, its own state refers to contents that its disk lacks. So the node frees such
 //! bodies only if it has run out of space, and the leader's files fit afterwards. Whether they fit is an estimate:
@@ -90,8 +90,9 @@ async fn free(parts: &Parts) -> io::Result<u64> {
         dead.clear();
     }
 
-    // The install of a Raft snapshot relies on the bodies that it has found in the log, and changes which bodies this
-    // node needs. It holds this lock meanwhile, as does everything that frees space.
+    // The install of a Raft snapshot fetches only the bodies that the log lacks, and then replaces the state. So during
+    // an install, no body may disappear, and `needs_body` would judge by a state that is about to be replaced. The
+    // install holds this lock from its beginning, so taking the lock waits until no install runs.
     let space = parts.space.clone().lock_owned().await;
     // First free the dead bodies that this node's own, older state does not need either.
     let (needed_here, unneeded): (Vec<u64>, Vec<u64>) =
@@ -119,8 +120,8 @@ async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
     let fetched_bytes = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
     let lacking_bytes = needed_bytes.saturating_sub(fetched_bytes);
 
-    // The log keeps a reserve of disk space. `all` includes the whole reserve, and `with_reserve` the part of it that
-    // bodies may use.
+    // The log sets a reserve of disk space aside for a full disk. `all` is the free space with the whole reserve, and
+    // `with_reserve` is the free space with the part of the reserve that bodies may use.
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
     // Free space counts only in whole segments, so freeing a few bodies may gain nothing.
     let gains_space = space_after.all > log.free_space().all;
@@ -142,8 +143,9 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
         tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
         parts.views.end_all();
     }
-    // Usually the housekeeping task returns space to the file system. But it skips that step while the lock is held,
-    // and on a full node, the repeated attempts to install a Raft snapshot hold the lock nearly always.
+    // `discard_bodies` has only marked the bodies as dead. Their space returns with the next `reclaim`, which the
+    // housekeeping task usually calls. But that task skips the call while the lock is held, and on a full node, the
+    // repeated attempts to install a Raft snapshot hold the lock nearly always. So `reclaim` is called here.
     let log = parts.log.clone();
     blocking(move || {
         let keeps_all_other_bodies = |_| true;

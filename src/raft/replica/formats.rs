@@ -1,15 +1,17 @@
-//! The format version of the state, which all members must be able to read.
+//! The format of the state, which all members must be able to read.
 //!
 //! A cluster is upgraded one node at a time while it is used. Nodes of the old and the new release must then compute
-//! the same state. So the state has a format version, and a release applies its new rules only from a certain version
-//! on. [`FORMAT`] is the newest version that this release reads.
+//! the same state. So the state has a number, its *format*, and a release applies its new rules only from a certain
+//! format on. [`FORMAT`] is the newest format that this release reads.
 //!
-//! The leader asks every member, learners included, for the newest version that it reads. When all have responded, the
-//! leader raises the version to the lowest of these, by a log entry. The earliest releases refuse the question, so the
-//! version stays as it is. Cost: a member that is down delays new features, and nothing else.
+//! The leader asks every member, learners included, for the newest format that it reads. When all have responded, the
+//! leader raises the state's format to the lowest of these, by a log entry. The earliest releases refuse the question,
+//! so the format stays as it is. Cost: a member that is down delays new features, and nothing else.
 //!
-//! A new cluster gets the newest format before its first session. For that, it does not wait for founding members that
-//! have never started.
+//! There is one exception. A new cluster serves clients as soon as a majority of its founding members runs. If the
+//! leader waited for the other founders, the first clients would lack the new features. So while the cluster has no
+//! files and no sessions, the leader assumes that a founder that has never started will run the leader's release.
+//! Cost: when that founder starts, it needs a release that reads the raised format.
 
 use super::Replica;
 use crate::members::changes::MemberError;
@@ -30,7 +32,7 @@ impl Replica {
         Box::pin(self.raise_format())
     }
 
-    /// Leader only: raise the state's format version to the newest one that all members read.
+    /// Leader only: raise the state's format to the newest one that all members read.
     pub async fn raise_format(&self) -> Result<(), MemberError> {
         if self.state().format() >= FORMAT || self.leading().is_err() {
             return Ok(());
@@ -66,8 +68,7 @@ impl Replica {
         if matches!(net_error, Some(NetError::Refused { .. })) {
             return None;
         }
-        // The member does not respond. If it is a founding member of a new cluster, and has never started, it counts as
-        // running this release.
+        // The member does not respond, so its format is unknown, except for a founder as described at the top.
         let state = self.state();
         let is_unstarted_founder = state.is_unused() && state.node_start(node).is_none();
         is_unstarted_founder.then_some(FORMAT)

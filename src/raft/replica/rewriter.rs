@@ -7,10 +7,16 @@
 //!
 //! * From time to time, the leader *scans* the files for fragmented *windows*, parts of about one mebibyte. A
 //!   [`FragmentationTracker`] lists these windows, and the leader rewrites them.
-//! * While a disk is nearly full, the leader also *evacuates* bodies: it copies the little that files still use of a
-//!   body, so that the whole body can be freed.
+//! * While a disk is *short of space* ([`ROOM_BYTES`]), the leader also *evacuates* bodies: it copies the little that
+//!   files still use of a body, so that the whole body can be freed.
 //!
-//! Clients must keep most of the bandwidth. So only one rewrite is in flight, and a pause usually follows it.
+//! Clients must keep most of the bandwidth. So only one rewrite is in flight, and a pause usually follows it:
+//!
+//! | the rewrite | the pause, as a multiple of the time that the rewrite took |
+//! |---|---|
+//! | is of a file that is being written, and the credit covers it ([`CREDIT_BYTES_MAX`]) | 0 |
+//! | otherwise, if it is urgent ([`URGENT_GAIN_PERCENT`]) or an evacuation, or no client writes | 1 |
+//! | otherwise | [`YIELDING_PAUSE_FACTOR`] |
 
 use super::Replica;
 use crate::base::blocking::{compute, io_error};
@@ -36,16 +42,16 @@ const EAGER_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_TIME: Duration = Duration::from_secs(30);
 /// From the start of a scan to the next one, at least so many times the duration of the scan passes.
 const SCAN_INTERVAL_FACTOR: u32 = 30;
-/// Usually, the pause after a rewrite is as long as the rewrite took. While clients write, the pause is so many times
-/// as long, unless the rewrite is urgent.
-const BUSY_PAUSE_FACTOR: u32 = 4;
-/// A rewrite is *urgent* if it frees so many bytes for each hundred that it writes. Only urgent rewrites run while a
-/// member catches up.
+/// The factor of the long pause, which leaves the bandwidth to clients that write.
+const YIELDING_PAUSE_FACTOR: u32 = 4;
+/// The *gain* of a rewrite is the bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is
+/// *urgent* if it gains so many bytes for each hundred that it writes.
 const URGENT_GAIN_PERCENT: i64 = 150;
-/// Rewrites of busy files must keep up with their writers. So each byte that clients write is a credit for one byte
-/// that is rewritten without a pause. At most so much credit is saved up.
+/// With a pause after each rewrite, a program could fragment its file faster than the leader defragments it. So each
+/// byte that clients write earns a *credit*: one byte of a busy file may be rewritten without a pause. At most so much
+/// credit is saved up.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
-/// A disk is nearly full with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
+/// A disk is short of space with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
 const ROOM_PARTS: u64 = 4;
 /// With less than this free, only urgent rewrites run. A rewrite takes its space at once, but the log frees the small
@@ -119,21 +125,22 @@ struct Rewriter<'a> {
     /// The mode is [`Rewriting::Always`].
     is_eager: bool,
     tracker: FragmentationTracker,
-    /// The indexes at the last scan. If they and the free space are unchanged, another scan would find nothing new.
+    /// The indexes at the last scan.
     scanned: ScannedAt,
     /// The earliest time for the next scan.
     next_scan: Instant,
     /// Earlier times, each with the index that was applied then, oldest first. Only the first may be older than
     /// [`IDLE_TIME`]. This is never empty.
     applied_history: VecDeque<(Instant, LogIndex)>,
-    /// No disk was nearly full at the last scan.
+    /// No disk was short of space at the last scan.
     has_space: bool,
     /// How many more bytes of memory the snapshots of the tree may take because of rewrites.
     spare_memory: u64,
     /// When `spare_memory` is counted again.
     next_count: Instant,
-    /// Only the bodies of purged entries are evacuated. If the last search has found none that is worth it, this is the
-    /// last purged entry at that time. The next search waits for a further purge, or for a scan of all extents.
+    /// Prevents a futile search for bodies to evacuate from being repeated. If the last search has found none that is
+    /// worth it, this is the last purged entry at that time. The next search waits until a further purge brings new
+    /// candidates, or until the tracker has reason to examine all extents again, as after large deletions.
     nothing_to_evacuate_at: Option<LogIndex>,
     /// The bodies that the last evacuation has emptied, and that the log has not freed yet.
     evacuated: BTreeSet<LogIndex>,
@@ -209,9 +216,10 @@ impl Rewriter<'_> {
 
     /// Whether rewrites must wait for the sake of a witness.
     ///
-    /// A witness frees a new body only when data nodes that are a majority of the voters have it. While too few data
-    /// nodes keep up, the witness would have to keep all data that is rewritten. In that case, rewrites run only if
-    /// this node needs the space that they free.
+    /// Every majority of the voters must include a node that has each live body. So a witness may free a new body only
+    /// when the data nodes that have the body are a majority of the voters by themselves. While too few data nodes keep
+    /// up, the witness would have to keep all data that is rewritten. In that case, rewrites run only if this node's
+    /// own disk is nearly full, and needs the space that they free.
     fn would_fill_witness(&self) -> bool {
         let parts = &self.replica.parts;
         let witnesses = self.replica.witnesses();
@@ -240,12 +248,12 @@ impl Rewriter<'_> {
     }
 
     /// Scan the files and update the tracker, if that is due and something may have changed. Returns the rewrites of an
-    /// evacuation, if a disk is nearly full.
+    /// evacuation, if a disk is short of space.
     fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
-        // While a disk is nearly full, scans go on even without new entries: space may have been freed, or the next
-        // evacuation may have become due.
+        // With the same indexes, another scan would find nothing new. But while a disk is short of space, scans go on:
+        // space may have been freed, or the next evacuation may have become due.
         let is_unchanged = current == self.scanned && self.has_space;
         if began < self.next_scan || is_unchanged {
             return Vec::new();
@@ -297,6 +305,7 @@ impl Rewriter<'_> {
         // An evacuation begins only when the log has freed the bodies that the last one has emptied. A backup that
         // still reads them may delay that. A body to which a file still refers was not emptied, and is not waited for.
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
+        // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
         let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
         if !is_due || log.free_space().with_reserve < RESERVE_BYTES_MIN {
@@ -312,6 +321,7 @@ impl Rewriter<'_> {
 
     /// Rewrite the fragmented windows that the tracker has found, until the time `end`.
     async fn rewrite_windows(&mut self, end: Instant) -> io::Result<()> {
+        // Each rewrite is one more body that a member must receive to catch up, and that the disks must store.
         let allows_non_urgent =
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
@@ -372,7 +382,7 @@ impl Rewriter<'_> {
         }
         // Without clients, this rewrite would be the only entry since the previous one.
         let do_clients_write = applied.0 > previous.0 + 1;
-        if do_clients_write && !is_urgent { BUSY_PAUSE_FACTOR } else { 1 }
+        if do_clients_write && !is_urgent { YIELDING_PAUSE_FACTOR } else { 1 }
     }
 
     /// Read the data of a rewrite. `None`: a body is damaged, or was freed meanwhile. This function has then tried to

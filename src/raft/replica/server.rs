@@ -5,6 +5,10 @@
 //! kinds are passed to the module that owns their subject.
 //!
 //! Entries must reach openraft in the order of their arrival. All other messages are handled in any order.
+//!
+//! A leader answers reads by itself while it is *trusted*: while no other node can be elected. It takes each response
+//! to its entries, heartbeats and Raft snapshots as a promise that the responding node elects no other leader for a
+//! fixed time. So this node notes the arrival of such a request in [`Trust`](crate::leases::Trust) before it responds.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -77,7 +81,7 @@ impl Replica {
             messages::TRANSFER => answer(kind, &self.accept_transfer(messages::header(&message)?).await?),
             messages::SNAPSHOT_BEGIN => {
                 let begin: messages::SnapshotBegin = messages::header(&message)?;
-                // As with entries, the response promises the sender that this node elects no other leader for a while.
+                // The response will promise this leader that the node elects no other leader for a while.
                 leases.trust.hear(Vote::from(begin.vote).leader_id);
                 answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
             }
@@ -128,9 +132,10 @@ impl Replica {
         let request = openraft::raft::VoteRequest {
             vote: request.vote.into(),
             last_log_id: request.last.map(log_id),
-            // During a transfer of leadership, voters may elect the successor at once, and openraft needs to know which
-            // leader steps down. The candidate's request does not name that leader, and may be from an earlier
-            // transfer. So the leader is taken from the last `TRANSFER` message that this node has received.
+            // A voter may break its promise to a leader only if that same leader transfers leadership. So openraft
+            // compares the leader in this field with the one that it follows. The candidate's request only says that
+            // there is some transfer. It may be a delayed request from an earlier transfer, which must not end the
+            // promise to the present leader. So the field names the last leader that has told this node of a transfer.
             leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
         };
         let response = match kind {
@@ -167,16 +172,18 @@ impl Replica {
 
     /// Whether this follower may ignore the commit index of a request, and apply the committed entries later.
     ///
-    /// Applying and publishing entries one by one costs much more than doing so in batches. So a follower whose state
-    /// nobody needs ignores most commit indexes. Cost: if the cluster loses its majority meanwhile, this node's state
-    /// may lack up to one batch of committed entries.
+    /// Applying and publishing entries one by one costs much more than doing so in batches. A follower's state must be
+    /// up to date only while a request waits for it, or while the follower answers reads under a lease. Otherwise the
+    /// follower ignores commit indexes until [`APPLY_BATCH_ENTRIES`] entries can be applied at once. Cost: if the
+    /// cluster loses its majority meanwhile, this node's state may lack up to one batch of committed entries.
     pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
-        // Only if the request has an uncommitted entry will another commit index follow.
-        let will_get_next_index = commit.index < last.log_id.index;
+        // The last commit index before a lull must not be ignored, or its entries would stay unapplied. If the request
+        // has an uncommitted entry, the leader will send a higher commit index when that entry is committed.
+        let will_get_higher_commit = commit.index < last.log_id.index;
         let is_batch_due = commit.index >= published.applied().0 + APPLY_BATCH_ENTRIES;
-        if !will_get_next_index || is_batch_due {
+        if !will_get_higher_commit || is_batch_due {
             return false;
         }
         let is_state_needed = published.is_awaited() || leases.holds_lease();

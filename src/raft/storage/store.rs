@@ -158,7 +158,8 @@ impl RaftLogReader<Types> for Store {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        // It is no error here if the first entries of the range are missing. After them, none may be missing.
+        // openraft allows this method to omit the first entries of the range if they are purged, but forbids a gap in
+        // the result. So only the first read tolerates missing entries, and `pieces` fails on them.
         let mut entries = self.read_available(range.clone(), APPLY_BYTES, Bodies::Skip).await?;
         let next = entries.last().map_or(range.end, |last| last.log_id.index + 1);
         entries.extend(self.pieces(next..range.end).try_concat().await?);
@@ -176,7 +177,8 @@ impl RaftLogReader<Types> for Store {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // Only the end is cut to what the log contains. If `start` is purged, the read must not begin at a later entry.
+        // Replication needs the entries from exactly `start` on, because a follower's log can have no gap. So only the
+        // end is cut to what the log contains, and the read fails if `start` is purged.
         let end = self.part_in_log(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
         let mut entries = self.read(start..end, APPEND_BYTES_MAX, Bodies::Read).await?;
         entries.truncate(sendable(&entries));
@@ -243,9 +245,10 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // A campaign must wait as long as another leader may be trusted. This is the place for that wait: every
-        // campaign begins with the candidate's vote for itself, and openraft does nothing else until this call returns.
-        // A vote is `committed` once its candidate has won.
+        // A leader answers reads by itself for as long as it knows that no other node can be elected. So this node must
+        // not campaign before that time has ended. This is the place to wait: every campaign begins with saving the
+        // candidate's vote for itself, and openraft does nothing else until this call returns. openraft also saves that
+        // vote again when the candidate has won, but then marks it as `committed`.
         let is_campaign = !vote.committed && vote.leader_id.node_id == self.parts.own;
         if is_campaign {
             self.parts.leases.trust.wait_for_own_vote().await;
@@ -253,7 +256,8 @@ impl RaftLogStorage<Types> for Store {
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
         let began = Instant::now();
         durable(|done| self.parts.log.save_vote(bytes, done)).await?;
-        // On a slow disk, an election takes long, and the next campaign must not interrupt it.
+        // The election needs further syncs like this one. On slow disks, a new campaign could interrupt it before it
+        // has a winner. So `syncs` holds back this node's next campaign for a multiple of the time that this sync took.
         self.parts.syncs.note_vote(began.elapsed());
         Ok(())
     }
