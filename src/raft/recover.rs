@@ -83,8 +83,9 @@ impl LostData {
 fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
     // The directories that remain to be listed, each with its path.
     let mut directories = vec![(Vec::new(), Ino::ROOT)];
-    // This asks for the snapshots that contain the root, anywhere in the tree, which gives all snapshots.
-    for snapshot in state.snapshots_with(Ino::ROOT, Ino::ROOT) {
+    // Every snapshot contains the root directory, so this lists all snapshots.
+    let within = Ino::ROOT;
+    for snapshot in state.snapshots_with(Ino::ROOT, within) {
         directories.push(([b"/.snapshots/", snapshot.name.as_bytes()].concat(), snapshot.directory.ino));
     }
 
@@ -146,8 +147,9 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
     // If there are imported bodies beyond the end of the log, the new cluster begins after the last of them.
     let mut imported_beyond_log = log.stored_bodies(last.index + 1, usize::MAX);
     if let Some(last_imported) = imported_beyond_log.pop() {
-        // `begin_with_snapshot` purges the log, and such a purge keeps only the bodies of committed entries. So mark
-        // all entries as committed. Saving the vote also makes that mark durable.
+        // `begin_with_snapshot` purges the log up to an entry that the log lacks. The log takes that for the install of
+        // a peer's Raft snapshot, and discards its uncommitted entries with their bodies. But the new cluster needs
+        // these bodies, so first mark all entries as committed. Saving the vote also makes that mark durable.
         log.save_committed(Some(last));
         durable(|done| log.save_vote(vote, done)).await?;
         return begin_with_snapshot(log, EntryId { term, node: own, index: last_imported + 1 }, members).await;
@@ -162,8 +164,13 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
 
 /// Where the log has both an uncommitted entry and an imported body, replace the imported body with the entry's own.
 ///
-/// The old cluster may have committed a different entry at that index, and the imported body belongs to that entry. But
-/// the new cluster commits the entry of this log. Once this entry is purged, reads would get the imported body.
+/// While an entry is in the log, reads get the entry's own body. When the entry is purged, the log keeps only the
+/// imported body, which it takes for the committed one. Without this function, a file could change its content:
+///
+/// 1. This node has an uncommitted entry 90. The old cluster has committed a different entry 90, and this node has
+///    imported the body of that entry.
+/// 2. The new cluster commits this node's entry 90, and a file refers to its body.
+/// 3. Entry 90 is purged. From then on, the file shows the data of the old cluster's entry.
 async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     // If the newest Raft snapshot ends with an entry that this log lacks, the node has received it completely from a
     // peer. That Raft snapshot replaces the entries of the log, so the imported bodies are the right ones.
@@ -184,9 +191,11 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     Ok(())
 }
 
-/// Apply the whole log, store the result as a Raft snapshot with the membership `members`, and purge the log. The Raft
-/// snapshot ends with the entry `id`, or at a later index if the state has applied the index of `id` already. That can
-/// happen if the node has received a peer's Raft snapshot that reaches beyond the end of the log.
+/// Apply the whole log, store the result as a Raft snapshot with the membership `members`, and purge the log.
+///
+/// `id` becomes the last entry of the Raft snapshot, although no such entry is ever written. Its index is raised if
+/// necessary, so that it follows all applied entries. That is needed if the node has completely received a peer's Raft
+/// snapshot that reaches beyond the end of the log.
 async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
     let mut state = final_state(log)?;
     id.index = id.index.max(state.applied().0 + 1);

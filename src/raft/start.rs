@@ -141,8 +141,8 @@ async fn create_parts(
     // A voter that has heard from a leader votes for no other node for the time `voter_lease`, and the leader's leases
     // rely on that. A restarted voter has forgotten when it last heard from a leader, so it waits for all of that time.
     let voter_lease = timing.election_max;
-    // A node that follows a leader stores that leader's vote. So a node without a stored vote has never followed one,
-    // and need not wait.
+    // A node that follows a leader stores a vote for that leader, even if it took no part in the election. So a node
+    // without a stored vote has never followed a leader, and need not wait.
     let has_voted = log.vote().is_some();
     let wait_before_voting = has_voted.then_some(voter_lease);
     let trust = Trust::new(voter_lease, wait_before_voting, metrics.clone());
@@ -151,11 +151,12 @@ async fn create_parts(
     let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
     let published = Arc::new(Published::new(state));
     let leases = Leases::new(trust, published.clone(), log.state().last);
-    // The log may still have entries that the Raft snapshot covers. Purge them if they are damaged, or contradict it.
+    // The log may still have entries that the Raft snapshot covers. Purge them if one is damaged, or if they contradict
+    // the Raft snapshot, as after a crash between installing a peer's Raft snapshot and purging the log.
     if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
         entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
     }
-    // From now on, the admission checks other nodes against the state.
+    // The state records the starts of all nodes. From now on, the admission checks each connecting node against them.
     let _ = admission.published.set(published.clone());
 
     let parts = Arc::new(Parts {
@@ -269,7 +270,8 @@ async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>
     loop {
         let current = {
             let role = role.borrow_and_update();
-            // If openraft names this node as the leader although the node has another role, no leader is known.
+            // openraft takes `current_leader` from the stored vote alone. That vote may still name this node when it no
+            // longer leads, for example after its removal. No leader is known then.
             role.current_leader.filter(|node| *node != role.id || role.state.is_leader())
         };
         let has_changed = leader.send_if_modified(|known| std::mem::replace(known, current) != current);

@@ -19,8 +19,8 @@ use tokio::sync::oneshot;
 /// The niceness of background work. On a busy machine it gets about a tenth of a processor.
 const BACKGROUND_NICE: i32 = 10;
 
-/// Wrap an error of the disk or of decoding in an IO error, the type that openraft expects from our storage. Returning
-/// such an error to openraft ends the node.
+/// Wrap an error of the disk, the network or decoding in an IO error, the type that openraft expects from our storage.
+/// The node ends if our storage returns such an error to openraft. Other callers handle it like any error.
 pub fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
@@ -68,14 +68,16 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     }
 }
 
-/// Run a computation that may take long, on this thread. Meanwhile another thread takes over the other tasks, so that
-/// heartbeats are sent and answered. Only the caller's own task waits, including other branches of its `select!`.
+/// Run a computation that may take long. It stays on the calling thread, so it may borrow the caller's data. tokio
+/// first moves all other tasks of the node to another thread, where heartbeats are still sent and answered. Only the
+/// caller's own task waits, including other branches of its `select!`.
 pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
         _ => {
-            // Tell the detector of stalls that this thread no longer runs the node's tasks. The flag need not be
-            // restored here: the runtime sets it on each thread that wakes up to run tasks.
+            // A debug build warns if the thread that runs the node's tasks waits for the disk, and a flag marks that
+            // thread. This thread now gives the tasks away, so clear its flag. The flag need not be restored here: the
+            // runtime sets it on each thread that wakes up to run tasks.
             keelfs_base::telemetry::stalls::set_runs_tasks(false);
             tokio::task::block_in_place(call)
         }

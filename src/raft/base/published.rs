@@ -28,7 +28,11 @@ pub struct Published {
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
 }
 
-/// The last entry with a stamp that this node has applied. Blank entries and memberships have no stamp.
+/// The last entry with a *stamp* that this node has applied. The stamp is the time that the leader gives each command.
+/// Blank entries and memberships have none.
+///
+/// This links the cluster time to this node's own clock, and so tells how much time has passed since the entry. A new
+/// leader needs that to continue the cluster time after all nodes were stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastStamp {
     /// The entry's index, or 0 if it is unknown. That is the case after a Raft snapshot was loaded, which contains the
@@ -67,7 +71,8 @@ impl Published {
         self.applied.subscribe()
     }
 
-    /// Whether anybody waits for a newer state. Every holder of a receiver from [`Published::watch`] counts as waiting.
+    /// Whether anybody waits for a newer state. If nobody does, a follower may put off applying entries, to apply more
+    /// of them at once. Every holder of a receiver from [`Published::watch`] counts as waiting.
     pub fn is_awaited(&self) -> bool {
         self.applied.receiver_count() > 0
     }
@@ -90,7 +95,8 @@ impl Published {
         *self.stamped.lock()
     }
 
-    /// Record the stamp of an entry. Call this before publishing the state that results from the entry.
+    /// Record the stamp of an entry. Call this before publishing the state that results from the entry, so that a task
+    /// that has waited for the entry finds no older stamp.
     pub fn note_stamp(&self, stamped: LastStamp) {
         *self.stamped.lock() = Some(stamped);
     }

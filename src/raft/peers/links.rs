@@ -28,7 +28,8 @@ pub struct Peers {
     /// Checks the other node in the handshake of each connection, and rejects one that may not take part.
     admission: Arc<dyn AdmissionCheck>,
     metrics: SharedMetrics,
-    /// When the last message of a leader arrived.
+    /// When the last message of a leader arrived. The connections do not depend on this. It tells monitoring and
+    /// clients whether a leader is within reach.
     leader_heard: Mutex<Option<Instant>>,
 }
 
@@ -110,9 +111,9 @@ impl Peers {
         request: &Q,
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
-        // Requests for admission, for a lease, and about the bodies that witnesses may free are small, and must be
-        // answered soon. They use the control connection, where they do not wait behind large messages. All other
-        // requests share the connection for Raft snapshots.
+        // Requests for admission (`INTRODUCE`), for a lease, and about the bodies that witnesses may free (`COVERED`,
+        // `HORIZON`) are small, and must be answered soon. They use the control connection, where they do not wait
+        // behind large messages. All other requests share the connection for Raft snapshots.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await

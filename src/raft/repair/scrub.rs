@@ -85,7 +85,8 @@ pub struct ScrubHandle {
     /// The known damage, of at most [`FINDINGS_MAX`] bodies. A restart or a new pass clears `status`, and the pass may
     /// take days to reach these bodies again. Meanwhile, their damage is reported from this map.
     known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
-    /// The entries that `status` counts as damaged and not repaired.
+    /// The entries that the current or last pass has left damaged, at most [`UNREPAIRED_MAX`]. Each of them counts once
+    /// in `status.damaged`.
     unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
     lost: Arc<Mutex<LostBodies>>,
     progress: Arc<Mutex<ScrubProgress>>,
@@ -95,7 +96,7 @@ pub struct ScrubHandle {
 }
 
 impl ScrubHandle {
-    /// The status of the current or last pass, together with the damage that is known from elsewhere.
+    /// The status of the current or last pass, together with the lost bodies and the known damage.
     pub fn status(&self, parts: &Parts) -> ScrubStatus {
         self.forget_unneeded(parts);
         let mut status = self.status.lock().clone();
@@ -110,12 +111,13 @@ impl ScrubHandle {
             }
         }
 
-        // `damaged` counts both the repaired (`mended`) and the unrepaired parts. Raise it, so that it includes the
-        // damage that the pass has not counted. One body can be lost, listed and known at once, so the sum of these
-        // three counts would be too high, and the largest is used.
-        let listed = status.findings.iter().filter(|finding| !finding.mended).count();
-        let unrepaired = lost.count.max(listed as u64).max(known.len() as u64);
-        status.damaged = status.damaged.max(status.mended + unrepaired);
+        // So far, `damaged` is only the count of the pass: its repaired (`mended`) and its unrepaired parts. It must
+        // also include the lost bodies and the known damage, which the pass may not have reached yet. But one body can
+        // be lost, known to be damaged, and among the findings, so the sum of these three counts would be too high. The
+        // largest of them is a lower bound.
+        let unrepaired_findings = status.findings.iter().filter(|finding| !finding.mended).count();
+        let unrepaired_at_least = lost.count.max(unrepaired_findings as u64).max(known.len() as u64);
+        status.damaged = status.damaged.max(status.mended + unrepaired_at_least);
         status
     }
 
@@ -257,11 +259,12 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
         let pass_when_due = async {
             tokio::time::sleep_until(next_daily_pass.into()).await;
             next_daily_pass = Instant::now() + PASS_EVERY;
-            // If the previous daily pass was interrupted, this one continues from there.
+            // If a restart has interrupted a daily pass, this pass continues at the saved position.
             let saved_progress = *progress.lock();
             Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(saved_progress).await;
         };
-        // A request cancels a daily pass that is in progress.
+        // A request cancels a daily pass that is in progress. The daily pass is not resumed afterwards, because the
+        // requested pass has verified everything.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
             demand = queue.recv() => {
@@ -296,7 +299,8 @@ enum DamageOutcome {
 impl Pass<'_> {
     /// Run the pass to its end, beginning at `from`.
     async fn run(&self, from: ScrubProgress) {
-        // Reset the status. A pass that continues after a restart begins with the damage that it has counted before.
+        // Reset the status. A pass that continues after a restart has lost its earlier findings, but has saved how many
+        // of them were unrepaired, and counts on from that number.
         {
             let mut status = self.shared.status.lock();
             self.shared.unrepaired.lock().clear();
@@ -350,8 +354,9 @@ impl Pass<'_> {
             return true;
         }
 
-        // No other node has the entry any more. Purge it here too, which removes a damaged header or command. After
-        // that, only its body must be intact, and only if a file refers to the body.
+        // No peer has sent a copy that helps. The damage may be in the entry's header or command, which peers no longer
+        // have once they have purged the entry. This node does not need those parts either after a Raft snapshot, so
+        // purge the entry here too. Then only its body must be intact, and only if a file refers to the body.
         let is_purged = self.purge_to(index, damage).await;
         is_purged && (!is_needed(self.parts, index) || self.is_intact(index).await)
     }
@@ -507,7 +512,8 @@ impl Pass<'_> {
         if repaired {
             self.shared.known.lock().remove(&LogIndex(index));
         } else if self.parts.needs_body(LogIndex(index)) {
-            // The known damage lists only bodies that files need. `is_needed` above also accepts every unpurged entry.
+            // The known damage lists only bodies that files need. Other damage in an unpurged entry is only a finding
+            // of this pass.
             self.shared.add_known(self.parts, LogIndex(index), finding.clone()).await;
         }
 

@@ -128,8 +128,8 @@ impl Replica {
         // A witness needs no bodies up to the *horizon*, the index up to which enough data nodes have them. The horizon
         // stands still while there is no witness. So raise it now, or the first witness would begin to copy all data.
         let replica = self.clone();
-        // Raising the horizon takes a lock, which must be held until the entry is applied. A task of its own does that
-        // even if the caller is cancelled.
+        // `raise_horizon` holds a lock, so that the voters do not change before its entry is applied. If the caller
+        // were cancelled, the lock would be released with the entry still under way. A task of its own prevents that.
         let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
         raised.await.unwrap_or(Err(TryError::Unknown))?;
         Ok(node)
@@ -198,8 +198,8 @@ impl Replica {
     async fn make_step(&self, view: &MembershipView, step: MembershipStep) -> Result<(), MemberError> {
         match step {
             MembershipStep::Finish => self.change(view, end_joint_consensus()).await,
-            // The member to be replaced is only a learner, so its removal does not change the voters. This step removes
-            // it, and the next step promotes the new node.
+            // The member to be replaced is only a learner, so its removal does not change the voters. This step only
+            // removes it. The promotion is then still due, and a later call of `tend_members` makes it.
             MembershipStep::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
                 self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
             }
@@ -244,9 +244,13 @@ impl Replica {
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
     ///
     /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). But a
-    /// membership takes effect as soon as its entry is appended, when a later leader may still discard the entry. A new
-    /// node would then count as a voter before the new majority has the log, and a removal that others have seen could
-    /// be undone. So this function appends the joint membership itself. The new voters then stand alone only after
+    /// membership takes effect, and is shown to users, as soon as its entry is appended, although a later leader may
+    /// still discard the entry. So:
+    ///
+    /// * A new node would show as a voter, and its setup could end, before a majority of the new voters has the log.
+    /// * A node would show as removed, and could become a voter again.
+    ///
+    /// Therefore this function appends the joint membership itself. The new voters then stand alone only after
     /// majorities of both sets have committed that entry.
     async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
         // Witnesses have freed the bodies up to the horizon, so a majority of the new voters must be data nodes that
@@ -283,8 +287,9 @@ impl Replica {
 
     /// The leader's view. Only members that have responded since this call count as alive.
     async fn fresh_view(&self) -> Result<MembershipView, TryError> {
-        // Wait until every member can store a change. A response alone does not show that: a new leader may have a
-        // response before it knows how far the member's log reaches.
+        // A response alone does not show that a member can store a change: a new leader may have a response before it
+        // knows how far the member's log reaches. The checks would then count a working member as lagging. So wait
+        // until every member is known to be able to store the change, or until the timeout.
         self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_store_membership(*node))).await
     }
 
@@ -321,7 +326,7 @@ impl Replica {
                 member: member.clone(),
                 voter: voters.contains(node),
                 incarnation: state.node_start(*node).map(|start| start.incarnation),
-                // The index up to which the member's log is recorded as durable.
+                // The state records for each member up to which index its log is durable. 0: nothing is recorded.
                 holds: state.node_holds(*node).0,
                 lag: view.lags.get(node).copied().filter(|_| leads),
                 answers: leads.then(|| view.responding.contains(node)),

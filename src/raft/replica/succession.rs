@@ -5,8 +5,10 @@
 //! ended, openraft waits for a further election timeout, in case the leader is only slow.
 //!
 //! But a leader whose machine refuses connections, or runs a new process, has ended. Then the voters campaign as soon
-//! as the voter lease has ended. They take turns, and witnesses come last. Each campaign begins with a pre-vote, which
-//! asks the voters without raising the term. So a mistaken campaign deposes no working leader.
+//! as the voter lease has ended. They take turns, and witnesses come last.
+//!
+//! A mistaken campaign deposes no working leader. Each campaign begins with a *pre-vote*, which asks the voters whether
+//! they would elect this node, and raises no term. A voter that still hears from a leader says no.
 
 use crate::base::payload::MembersAt;
 use crate::base::settings::Timing;
@@ -22,14 +24,15 @@ use tokio::time::{sleep, sleep_until};
 
 /// Watch the leader until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
-    // The time between the campaigns of two voters. It is enough for an election, and for the voter leases of the
-    // others to end.
+    // The time between the campaigns of two voters. It is enough for an election, and for the voter lease to end on
+    // the voters that have received the leader's last message a little later.
     let turn = timing.heartbeat / 2;
     // `election_max` is both the longest election timeout and the length of the voter lease.
     let voter_lease = timing.election_max;
     parts.admission.admitted().await;
-    // This loop polls, so that the leader's messages need not wake it. It never sleeps much longer than a voter lease,
-    // so it also notices in time when a new leader falls silent.
+    // This loop polls, so that the leader's messages need not wake it. A new leader may be elected and fall silent
+    // during one sleep. But this node may campaign only a voter lease after that leader's last message, and no sleep is
+    // much longer than a voter lease. So polling hardly delays the campaign.
     loop {
         let Some((leader, last_message_at)) = last_message_of_leader(&parts) else {
             sleep(timing.election_min).await;
@@ -86,6 +89,7 @@ async fn has_ended(parts: &Parts, node: NodeId, last_message_at: Instant, timing
     if net_error.is_some_and(NetError::nothing_listens) {
         return true;
     }
-    // If the node's latest process has appeared after the last message, it has replaced the process that led.
-    parts.admission.appeared(node).is_some_and(|appeared| appeared > last_message_at)
+    // The admission records when each node's latest process has first connected. If that was after the last message,
+    // the node has restarted, and the process that led is gone.
+    parts.admission.appeared(node).is_some_and(|first_connected_at| first_connected_at > last_message_at)
 }

@@ -11,14 +11,19 @@
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
-//! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. After a restart, a
-//! node has applied only the entries up to its snapshot. If it then [installs](crate::repair::install) a leader's
-//! snapshot, it fetches the bodies of all later entries, because it cannot know that its own copies are committed. If
-//! those entries had counted as covered, the leader could be a witness that has freed their bodies, and the fetch would
-//! fail.
+//! The leader asks the data nodes for the indexes of their snapshots, and proposes an entry with these indexes and the
+//! new horizon. So the state records what each data node covers, also while that node is down.
 //!
-//! A witness must be able to lead: after the loss of one data node, the witness may have entries that the other one
-//! lacks.
+//! A witness must be able to lead: after the loss of one data node, the witness may have entries that the remaining
+//! data node lacks.
+//!
+//! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. Otherwise:
+//!
+//! 1. A data node has its snapshot at entry 700, and acknowledges the entries up to 900. The horizon rises to 900, and
+//!    the witness frees the bodies up to there.
+//! 2. The data node restarts, and has applied only the entries up to 700. The witness leads.
+//! 3. The data node [installs](crate::repair::install) the witness's snapshot. It cannot know that its own entries 701
+//!    to 900 are committed, so it must fetch their bodies. The fetch fails, because the witness has freed them.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -49,7 +54,8 @@ const COVER_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a witness has tried to transfer leadership. If the successor reaches no majority, each try costs an
 /// election.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
-/// The pause after a count of the bytes that a witness keeps is so many times as long as the count.
+/// Counting the bytes that a witness keeps may be slow. The pause after a count lasts so many times as long as the
+/// count has taken.
 const COUNT_PAUSE_FACTOR: u32 = 50;
 
 impl Replica {
@@ -118,17 +124,18 @@ impl Replica {
         if !view.committed {
             return Ok(());
         }
-        // A node begins a new snapshot if it does not cover the index in the question. Index 0 only asks for the
-        // existing snapshots, because every node covers it.
-        let snapshots = self.newer_snapshots(view, LogIndex(0)).await;
+        // Every node covers the index 0, so this only asks for the existing snapshots, and no node begins a new one.
+        let wanted = LogIndex(0);
+        let snapshots = self.newer_snapshots(view, wanted).await;
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
-        // For a node without a newer snapshot, the state has the index that was recorded last.
+        // A data node that has reported no newer snapshot covers what the state has recorded for it.
         let covered = |node| snapshots.get(&node).copied().or(state.covered_by(node));
         let horizon = if bugs::is_enabled(Bug::HorizonSkipsSilentNode) {
             // A deliberate bug for the simulation: silent data nodes are ignored, so too few disks may have a body.
             view.responding.iter().copied().filter_map(covered).min()
         } else {
+            // The highest index that a majority of the voters covers.
             view.voters.reached(covered)
         };
         // If no majority covers anything, the index 0 leaves the horizon where it is.
@@ -140,13 +147,14 @@ impl Replica {
     pub(super) async fn hold_horizon(&self, voters: &BTreeSet<NodeId>) -> Result<OwnedMutexGuard<()>, MemberError> {
         let guard = self.horizon_lock.clone().lock_owned().await;
         let deadline = Instant::now() + COVER_TIME;
-        // An earlier leader may have raised the horizon in an entry that is not applied yet, so apply all committed
-        // ones.
+        // An earlier leader may have raised the horizon in an entry that is not applied here yet. So first apply all
+        // committed entries. If that takes too long, the horizon is not known, and the change must be tried again.
         let is_state_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
         while is_state_current && Instant::now() < deadline {
             let view = self.view(self.silence_max);
             let horizon = self.state().horizon();
-            if voters.intersection(&view.covering).count() > voters.len() / 2 {
+            let voters_covering_horizon = voters.intersection(&view.covering).count();
+            if voters_covering_horizon > voters.len() / 2 {
                 return Ok(guard);
             }
             // Have the data nodes write snapshots that cover the horizon, and record those in the state.
@@ -251,7 +259,8 @@ impl Replica {
 
     /// On a witness: keep the number for [`Replica::kept_bytes`] up to date.
     async fn count_kept(&self) {
-        // The first and the last index of the previous count. While they stay the same, so does the result.
+        // The range of entries whose live bodies were counted last: from just above the horizon to the last applied
+        // entry. While that range stays the same, so does the result.
         let mut counted = None;
         loop {
             until_next(INTERVAL).await;

@@ -183,6 +183,8 @@ impl Connection {
     ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
         // The follower may apply only what every holder of a lease has heard, so lower the commit index to that.
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
+        // The follower's response names no entry, but openraft's result must: `previous` after a conflict, and `last`
+        // after a success.
         let previous = request.prev_log_id;
         let last = last_of(&request);
         // Followers with a lease get each commit index at once, in a separate message if necessary. To save that
@@ -193,7 +195,7 @@ impl Connection {
         }
 
         let message = messages::append_message(&request).map_err(unreachable)?;
-        // The link may make this call wait, and the message has all that is needed.
+        // `link.start` may wait, so release the request's entries now. The message has all that is needed.
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
 
@@ -277,16 +279,18 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
+        // This call may run late, when another term has begun. `end_promises` below would then act on the new term.
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }
-        // The leases that this leader has given must end first. Our own transfers have done that before they began,
-        // because openraft accepts no changes during a transfer. But openraft also begins a transfer itself, when the
-        // leader is removed.
+        // Each lease is a *promise* that no other leader is elected while it lasts, so the leases that this leader has
+        // given must end first. If keelfs has asked for the transfer, they have ended already: keelfs waits for them
+        // beforehand, because openraft accepts no changes during a transfer. But openraft also begins a transfer by
+        // itself, when the leader is removed, and then the wait happens here.
         self.parts.leases.end_promises().await;
 
-        // All voters are told of the transfer. The successor needs all entries before it campaigns, so its message uses
-        // the link of the entries, and arrives after them.
+        // openraft calls this for each voter, on the client for entries, so `self.purpose` is `Append`. The successor
+        // needs all entries before it campaigns, so its message uses that link, and arrives after the entries.
         let successor = *request.to_node_id();
         let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
         let transfer = Transfer {
@@ -345,13 +349,14 @@ impl Connection {
         let no_snapshot = || io::Error::other("there is no snapshot to send");
         self.tell_horizon().await?;
 
-        // The transfer is begun twice. The first time only asks whether the receiver needs the Raft snapshot, and ends
-        // this function if it does not. Opening the snapshot then reads all of it, which may take longer than the
-        // receiver waits for items. So the second time begins the real transfer.
+        // Opening a Raft snapshot reads all of it, which is wasted if the receiver does not need it. So first begin a
+        // transfer with the metadata alone. If the receiver needs no Raft snapshot, that ends this function.
         let log = self.parts.log.clone();
         let newest = blocking(move || snapshot::newest(&log)).await?.ok_or_else(no_snapshot)?;
         self.begin_transfer(vote, newest).await?;
 
+        // Opening may take longer than the receiver waits for items, and the receiver then gives up the first transfer.
+        // So the items are sent in a second transfer, which begins when the Raft snapshot is open.
         let log = self.parts.log.clone();
         let (meta, reader) = blocking(move || snapshot::open(&log)).await?.ok_or_else(no_snapshot)?;
         let transfer = self.begin_transfer(vote, meta).await?;
@@ -374,9 +379,9 @@ impl Connection {
         }
     }
 
-    /// If the peer is a witness, send it the *horizon*: the index up to which it needs no bodies. The Raft snapshot
-    /// that follows may be from before the witness was added, and the witness would then fetch all bodies like a data
-    /// node.
+    /// If the peer is a witness, send it the *horizon*: the index up to which it needs no bodies. That also tells the
+    /// peer that it is a witness. The Raft snapshot that follows may not say so, because it may be from before the
+    /// witness was added. Without this message, the witness would then fetch all bodies like a data node.
     async fn tell_horizon(&self) -> Rpc<()> {
         let state = self.parts.published.state();
         if !state.is_witness(self.node) {

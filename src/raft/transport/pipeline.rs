@@ -22,9 +22,10 @@ use tokio::time::timeout;
 
 /// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
 ///
-/// The limit is so high because of slow disks. No change is visible before each follower with a lease has heard of it,
-/// and for that, the follower must have received the entry. But a follower responds to a request only after its disk
-/// has synced. With a low limit, a slow disk would stop further requests, and so delay all changes.
+/// The limit is so high because of slow disks. No change is visible before each follower with a lease has reported that
+/// it has *heard* the entry. The follower can send that report soon after it has received the entry, in a message of
+/// its own. But it responds to the request only after its disk has synced. With a low limit, a slow disk would keep
+/// further entries from being sent, and so from being heard, and would delay all changes.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
@@ -69,7 +70,8 @@ struct Pacer<S> {
     /// The last index of this node's log.
     appended: watch::Receiver<u64>,
     in_flight: watch::Receiver<InFlight>,
-    /// The previous request, if it had entries. Only then does the next request wait for further entries.
+    /// The previous request, if it had entries. A new commit index will follow for these entries, and should wait for
+    /// further entries that can carry it. `None`: no such commit index is expected, and the next poll is not put off.
     previous: Option<LastRequest>,
 }
 
@@ -98,17 +100,17 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
 /// Send the requests of `input` in order, without waiting for each response. Returns the responses in the same order,
 /// up to and including the first one that is no success.
 ///
-/// `appended` is the last index of this node's log. `send` has two stages. It returns a future `Sent`, which resolves
-/// when the request is queued on the connection. The result of `Sent` is a second future, `Answer`, which resolves to
-/// the response.
-pub fn pipeline<'s, Sent, Answer>(
+/// `appended` is the last index of this node's log. `send` has two stages. It returns a future `Queuing`, which
+/// resolves when the request is queued on the connection. The result of `Queuing` is a second future, `Responding`,
+/// which resolves to the response.
+pub fn pipeline<'s, Queuing, Responding>(
     input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     appended: watch::Receiver<u64>,
-    send: impl Fn(AppendRequest) -> Sent + Send + 's,
+    send: impl Fn(AppendRequest) -> Queuing + Send + 's,
 ) -> BoxStream<'s, AppendResponse>
 where
-    Sent: Future<Output = Rpc<Answer>> + Send + 's,
-    Answer: Future<Output = AppendResponse> + Send + 's,
+    Queuing: Future<Output = Rpc<Responding>> + Send + 's,
+    Responding: Future<Output = AppendResponse> + Send + 's,
 {
     let in_flight = watch::Sender::new(InFlight::default());
     let pacer = Pacer { input, appended, in_flight: in_flight.subscribe(), previous: None };
