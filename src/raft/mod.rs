@@ -26,7 +26,8 @@
 //!
 //! Decisions:
 //!
-//! * A restarted leader does not resume its term, because the other members must first admit the new process.
+//! * A restarted leader does not resume its term, although openraft could do that. It would lead at once, before the
+//!   other members have checked that its disk is not an old copy (`members::admission`).
 //! * Pre-vote is on: a node begins an election only if a majority would vote for it.
 //! * A proposal is in memory only once. The log's writer, its cache of recent entries and the messages to all peers
 //!   share that copy. At most 64 MiB of proposals are in flight.
@@ -42,6 +43,7 @@ mod members;
 mod parts;
 mod peers;
 mod recover;
+// Earlier names of methods, which belong to no layer.
 mod released;
 mod repair;
 mod replica;

@@ -2,7 +2,8 @@
 //! does.
 //!
 //! The log records only with a delay which entries are committed, so after a crash its last committed entries look
-//! uncommitted. Therefore all entries are applied, committed or not. [`recover`](super::recover) does the same.
+//! uncommitted. Leaving them out would lose acknowledged changes. Therefore all entries are applied, at the price that
+//! the tree may contain a few last changes that were never committed. [`recover`](super::recover) does the same.
 //!
 //! Nothing is applied after an unreadable entry. Inode numbers follow from all earlier entries, so without that entry,
 //! the numbers in later commands could refer to other files.
@@ -62,8 +63,9 @@ impl StoredTree {
     pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
-            // The log lacks the last entry of the Raft snapshot, so the node was installing it from a peer. The
-            // entries of the log do not continue that state, and none of them is applied.
+            // A log normally knows the id of the Raft snapshot's last entry, even after a purge. If it does not, the
+            // node has stopped after it stored a peer's Raft snapshot, and before it purged its old entries. These
+            // entries do not continue the snapshot's state, so none of them is applied.
             Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => {
                 return Ok(StoredTree { state, damage, is_torn: false, log });
             }
@@ -71,9 +73,11 @@ impl StoredTree {
         };
         let end = log.state().last.map_or(0, |last| last.index + 1);
         let with_bodies = false;
-        // Read one entry at a time, so that all entries before an unreadable one are applied.
+        // Read one entry at a time, so that all entries before an unreadable one are applied. The log returns the first
+        // entry of a range whatever the limit is.
+        let bytes_max = 0;
         for index in first..end {
-            match log.entries(index, index + 1, 0, with_bodies) {
+            match log.entries(index, index + 1, bytes_max, with_bodies) {
                 Ok(entries) => {
                     for entry in &entries {
                         apply(&mut state, entry)?;

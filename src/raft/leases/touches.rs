@@ -8,8 +8,8 @@
 //! For example, entry 41 adds a hard link to a file, and entry 42 expires the file, which removes all its names. So
 //! entry 42 can be examined only with the state after entry 41. But entry 41 is applied only when all holders of a
 //! lease have heard it, so waiting for that state would cost one round trip for each such entry. Instead the node
-//! *previews* the state: it applies entry 41 to a copy of its state, which no reader sees ([`Preview`]). Cost: entry 41
-//! is applied twice.
+//! *previews* the state: it applies entry 41 to a copy of the *published* state, the one that queries read. No reader
+//! sees the copy ([`Preview`]). Cost: entry 41 is applied twice.
 
 use super::clients::{RequestId, Touched};
 use crate::base::types::{Entry, Stamped, body_length, entry_id};
@@ -23,18 +23,18 @@ use std::sync::Arc;
 /// The most entries that one preview applies.
 const PREVIEW_ENTRIES_MAX: usize = 256;
 
-/// The unapplied entries of this node. In the order of the log, the `pending` ones come first, then the `unexamined`
-/// ones.
+/// The unapplied entries of this node. An entry is first *unexamined*, then *pending*, and is forgotten when it is
+/// applied. Entries are examined in the order of the log, so the pending ones precede the unexamined ones.
 #[derive(Default)]
 pub struct Touches {
     /// The last entry in this node's log.
     pub received: Option<EntryId>,
-    /// The index at which the term of the received entries last changed. A leader begins its term by appending an
-    /// entry, so there this is exactly the first entry of its term. On other nodes the index may be inexact, because a
-    /// restart resets it, and a truncation does not correct it.
+    /// On a leader, the index of the first entry of its term. Only leaders use this: on other nodes it may be wrong,
+    /// because a restart resets it, and a truncation does not correct it. A new leader corrects it by the entry with
+    /// which it begins its term.
     pub term_began: u64,
-    /// The entries that are not examined yet, because the first of them depends on the state before it. The others wait
-    /// behind it, because entries are heard in order.
+    /// The entries that are not examined yet, oldest first. The first of them waits for the state before it, and the
+    /// later ones wait for their turn.
     unexamined: VecDeque<ReceivedEntry>,
     /// The entries that are examined and not applied yet, oldest first.
     pending: VecDeque<ExaminedEntry>,
@@ -63,8 +63,8 @@ struct ExaminedEntry {
     objects: Vec<Object>,
 }
 
-/// The error of [`Touches::last_missing`]: the caller's state is older than the published one, and the entries between
-/// the two are forgotten here.
+/// The error of [`Touches::last_missing`]: the caller's state is older than the published one. The entries between the
+/// two states are forgotten here, so what they touch is unknown.
 #[derive(Debug)]
 pub struct StateTooOld;
 
@@ -92,9 +92,9 @@ impl Preview {
 }
 
 impl Touches {
-    /// Begin at the start of the node, whose log ends with `received`. The entries up to there are never examined. That
-    /// is safe, because a node with a new lease answers nothing before it has applied all entries that the leader had
-    /// when it gave the lease.
+    /// Begin at the start of the node, whose log ends with `received`. The entries up to `received` are never examined,
+    /// although some may be unapplied. That is safe, because the node needs a new lease, and then answers nothing
+    /// before it has applied all entries that the leader had when it gave the lease.
     pub fn starting_after(received: Option<EntryId>) -> Touches {
         Touches { received, ..Touches::default() }
     }
@@ -235,8 +235,8 @@ impl Touches {
         self.forget_applied(last.index);
     }
 
-    /// The last entry after `applied` that may touch one of these objects. `None`: there is no such entry, so an answer
-    /// about the objects from the state at `applied` is up to date.
+    /// The last entry that the caller's state lacks, and that may touch one of these objects. `applied` is the index of
+    /// that state. `None`: there is no such entry, so an answer about the objects from that state is up to date.
     pub fn last_missing(&self, applied: u64, objects: &[Object]) -> Result<Option<u64>, StateTooOld> {
         if applied < self.applied {
             return Err(StateTooOld);
@@ -257,6 +257,7 @@ impl ReceivedEntry {
         let Some(Stamped { request, .. }) = self.stamped.as_deref() else {
             return Some(Touched { index, objects: Some(Vec::new()), request: None });
         };
+        // The client that sent the command works out these objects itself. Naming its request spares it the message.
         if let Some(objects) = request.command.touched() {
             let id = RequestId { session: request.session, sequence: request.sequence };
             return Some(Touched { index, objects: Some(objects), request: Some(id) });
@@ -265,12 +266,13 @@ impl ReceivedEntry {
         // The command alone does not tell what it touches. Only the state directly before the entry does.
         let applied = state.applied().0;
         if applied + 1 == index {
-            // The sender cannot know these objects, and must be told like any other client. So no request is named.
+            // The client that sent the command cannot work out these objects. Without a `request`, it is told of them
+            // like any other client.
             Some(Touched { index, objects: state.touched_up_to(request, OBJECTS_MAX), request: None })
         } else if applied < index {
             None
         } else {
-            // The state contains the entry already, so it is too late to find out.
+            // The entry was applied before it could be examined, so the state before it is gone.
             Some(Touched::anything(index))
         }
     }

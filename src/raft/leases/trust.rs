@@ -1,25 +1,30 @@
 //! When a leader is trusted, and when a node may vote.
 //!
-//! A voter that has heard from its leader votes for no other node for a fixed time, the *voter lease*. Suppose that the
-//! leader sends a round of heartbeats, and a majority responds. Then no other leader can be elected for one voter
-//! lease, counted from when the round was sent. During that time the leader is *trusted*: it may answer reads and give
-//! leases without asking anybody. Each such answer or lease is a *promise* that there is no other leader until the
+//! A voter that gets a request from its leader votes for no other node for a fixed time, the *voter lease*. Suppose
+//! that the leader sends a round of heartbeats, and a majority responds. Then no other leader can be elected for one
+//! voter lease, counted from when the round was sent. During that time the leader is *trusted*: it may answer reads and
+//! give leases without asking anybody. Each such answer or lease is a *promise* that there is no other leader until the
 //! trust ends.
 //!
-//! openraft makes a follower observe its voter lease, also across a restart. This module handles four further cases:
+//! openraft makes a follower observe its voter lease, also across a restart. That leaves four ways in which a second
+//! leader could be elected while promises last. This module closes them:
 //!
-//! * A leader steps down while its promises last. Its followers would vote for it again at once, since their voter
-//!   lease only excludes other nodes (openraft, `handle_vote_req`). So the node itself neither votes nor campaigns
-//!   before its promises have ended.
-//! * A leader restarts, and has forgotten what it has promised. So each restarted voter waits for one voter lease.
-//! * A leader ends its promises early, and *hands over*: it transfers leadership. The voters may then elect the
-//!   successor before their voter lease has ended. But the successor's request for votes does not say which leader has
-//!   handed over, and a delayed request could arrive when a later leader is trusted. So each voter remembers which
-//!   leader has told it of a transfer, and ignores its voter lease only towards that leader.
-//! * A sole voter elects itself at once, without a request that anybody could refuse (openraft, `ElectionDeadline`).
-//!   But the node may just have become the only voter, or have restarted, so that an earlier leader is still trusted.
-//!   So a node waits as long before it votes for itself as before it votes for any other node. Cost: when the only node
-//!   is replaced, changes wait for one voter lease.
+//! * **A leader steps down.** It has no voter lease of its own, so it could vote for another node at once. It could
+//!   also campaign: its followers would vote for it, since their voter lease only excludes other nodes, and that vote
+//!   would end their voter lease (openraft, `handle_vote_req`). So a node neither votes nor campaigns before its
+//!   promises have ended.
+//! * **A leader restarts**, and has forgotten what it has promised. So each restarted voter waits for one voter lease.
+//! * **A request for votes is delayed.** A leader can *hand over*: it ends its promises early, and tells the voters
+//!   that it transfers leadership. The successor marks its request for votes as a transfer, which lets the voters
+//!   ignore their voter lease. But the mark does not name the leader that has handed over. Suppose that node 1 hands
+//!   over to node 2, whose request is delayed, and node 3 is elected instead. The request must not break the voter
+//!   lease that now protects node 3. So each voter remembers which leader has handed over, and honors the mark only
+//!   while it still follows that leader.
+//! * **A sole voter elects itself** at once, without a request that anybody could refuse (openraft,
+//!   `ElectionDeadline`). Suppose that the leader, node 1, has just made node 2 the only voter: the promises of node 1
+//!   may still last. So may those of a sole voter's own process before a restart. So a node waits as long before it
+//!   votes for itself as before it votes for any other node. Cost: when the only node is replaced, changes wait for one
+//!   voter lease.
 
 use crate::base::types::{LeaderId, SharedMetrics, Types, Vote};
 use keelfs_base::bugs::{self, Bug};
@@ -33,22 +38,22 @@ use std::time::{Duration, Instant};
 pub struct Trust {
     voter_lease: Duration,
     metrics: SharedMetrics,
-    promised: Mutex<Promised>,
+    obligations: Mutex<Obligations>,
     /// Notices when the machine has slept. The monotonic clock does not count that time.
     awake: Awake,
 }
 
-/// The promises of this node as a leader, and its voter lease as a follower.
+/// What binds this node: its promises as a leader, and its voter lease as a follower.
 #[derive(Default)]
-struct Promised {
+struct Obligations {
     /// This node neither votes nor campaigns before this time.
     silent_until: Option<Instant>,
-    /// Set to this node's id and term when it prepares to hand over. It gives no more promises in that term.
-    handing_over: Option<LeaderId>,
+    /// This node's id and the term in which it gives no more promises, because it prepares to hand over.
+    stopped_promising: Option<LeaderId>,
     /// The last leader, this node or another, that has ended its promises and transferred leadership.
     handed_over: Option<LeaderId>,
     /// The newest leader that has sent this node a request, and when its last one arrived.
-    heard: Option<(LeaderId, Instant)>,
+    last_request: Option<(LeaderId, Instant)>,
 }
 
 /// This node leads, and nobody else can be elected before `until`.
@@ -65,8 +70,8 @@ impl Trust {
         // A deliberate bug that the tests must find: a restarted voter votes at once.
         let silence = silence.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
         let silent_until = silence.map(|time| Instant::now() + time);
-        let promised = Mutex::new(Promised { silent_until, ..Promised::default() });
-        Trust { voter_lease, metrics, promised, awake: Awake::new() }
+        let obligations = Mutex::new(Obligations { silent_until, ..Obligations::default() });
+        Trust { voter_lease, metrics, obligations, awake: Awake::new() }
     }
 
     /// `Some` if this node is a trusted leader, and has applied an entry of its own term. Its state then contains
@@ -78,13 +83,13 @@ impl Trust {
         let (id, sent) = self.metrics.read(last_round)?;
         // The trust is shorter than the voter lease, because the voters' clocks may run faster than this one.
         let until = sent + self.voter_lease.mul_f64(1.0 - CLOCK_RATE_MARGIN);
-        let mut promised = self.promised.lock();
+        let mut obligations = self.obligations.lock();
         // If the machine has slept since the round was sent, more time has passed than the monotonic clock shows.
         let has_trust_ended = until <= Instant::now() || !self.awake.since(sent);
-        if has_trust_ended || promised.handing_over == Some(id) {
+        if has_trust_ended || obligations.stopped_promising == Some(id) {
             return None;
         }
-        promised.silent_until = promised.silent_until.max(Some(until));
+        obligations.silent_until = obligations.silent_until.max(Some(until));
         Some(Leading { id, until })
     }
 
@@ -101,7 +106,7 @@ impl Trust {
 
     /// Whether this node may vote and campaign.
     pub fn may_vote(&self) -> bool {
-        let silent_until = self.promised.lock().silent_until;
+        let silent_until = self.obligations.lock().silent_until;
         silent_until.is_none_or(|until| Instant::now() >= until)
     }
 
@@ -110,26 +115,28 @@ impl Trust {
     pub fn hear(&self, leader: LeaderId) {
         // The request of a former leader is ignored: openraft rejects it, so it must not delay an election.
         if leader >= self.metrics.read(|metrics| metrics.vote.leader_id) {
-            let mut promised = self.promised.lock();
+            let mut obligations = self.obligations.lock();
             // The pairs are ordered by the leader first, so an older leader never replaces a newer one.
-            promised.heard = promised.heard.max(Some((leader, Instant::now())));
+            obligations.last_request = obligations.last_request.max(Some((leader, Instant::now())));
         }
     }
 
     /// The newest leader that has sent this node a request, and when its last one arrived.
     pub fn heard(&self) -> Option<(LeaderId, Instant)> {
-        self.promised.lock().heard
+        self.obligations.lock().last_request
     }
 
-    /// Wait until this node may vote for itself: its own promises have ended, and so has its voter lease. openraft must
-    /// not respond to a leader meanwhile, because that would begin a new voter lease.
+    /// Wait until this node may vote for itself: its own promises have ended, and so has its voter lease.
+    ///
+    /// The end of the wait is computed only once, so no new voter lease may begin meanwhile. The caller ensures that by
+    /// waiting inside openraft's call of `save_vote`: until that call returns, openraft responds to no leader.
     pub async fn wait_for_own_vote(&self) {
         let until = {
-            let promised = self.promised.lock();
+            let obligations = self.obligations.lock();
             // The voter lease counts from the leader's last request, and is void if that leader has handed over.
-            let last_request = promised.heard.filter(|(leader, _)| promised.handed_over != Some(*leader));
+            let last_request = obligations.last_request.filter(|(leader, _)| obligations.handed_over != Some(*leader));
             let voter_lease_end = last_request.map(|(_, arrived)| arrived + self.voter_lease);
-            promised.silent_until.max(voter_lease_end)
+            obligations.silent_until.max(voter_lease_end)
         };
         // `SoleVoterAtOnce` is a deliberate bug that the tests must find: a sole voter does not wait.
         if let Some(until) = until
@@ -142,23 +149,24 @@ impl Trust {
 
     /// Give no more promises in this term, because this node is about to hand over. `leader` is its own id and term.
     pub fn stop_promising(&self, leader: LeaderId) {
-        self.promised.lock().handing_over = Some(leader);
+        self.obligations.lock().stopped_promising = Some(leader);
     }
 
     /// Note that `leader` hands over, and that all its promises have ended. This is called on the leader itself, which
     /// may then vote again at once, and on each voter that the leader tells of the transfer.
     pub fn hand_over(&self, leader: LeaderId) {
-        let mut promised = self.promised.lock();
-        promised.handed_over = Some(leader);
-        let is_this_node = promised.handing_over == Some(leader);
+        let mut obligations = self.obligations.lock();
+        obligations.handed_over = Some(leader);
+        // Only the leader itself has called `stop_promising` with its id.
+        let is_this_node = obligations.stopped_promising == Some(leader);
         if is_this_node {
-            promised.silent_until = None;
+            obligations.silent_until = None;
         }
     }
 
     /// The last leader that has handed over, in openraft's form: as the committed vote that elected it.
     pub(crate) fn handed_over(&self) -> Option<Vote> {
-        self.promised.lock().handed_over.map(|leader_id| Vote { leader_id, committed: true })
+        self.obligations.lock().handed_over.map(|leader_id| Vote { leader_id, committed: true })
     }
 }
 

@@ -7,19 +7,22 @@
 //!
 //! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. The
 //! check of a single member is not enough, because that member may lag behind, and lack the newest records. Waiting for
-//! a majority costs hardly any availability, because an election needs a majority anyway. The process accepts entries
-//! from a leader even before its admission, because those entries are really on its disk when it acknowledges them.
+//! a majority costs hardly any availability, because an election needs a majority anyway.
+//!
+//! Entries need not wait for that majority. The leader that sends them has checked the process in the handshake, and
+//! the new entries that the process acknowledges are really on its disk.
 //!
 //! A process asks for admission by *introducing* itself to a member. The member checks the process in the handshake of
-//! the connection, so any response means that the process is admitted.
+//! the connection, so any response means that this member has admitted the process.
 //!
-//! Which majority counts? The members may have changed while the node was down, and the members that it knows may no
-//! longer exist. So both sides of an introduction send the membership that they know. A majority of any of these is
-//! enough:
+//! Which majority counts? To insist on one particular membership could keep a sound node out forever. So a majority of
+//! any of these three is enough:
 //!
-//! * the newest membership that the node has heard of;
-//! * the last membership in its own log;
-//! * the last membership that it knows to be committed, because the last one in its log may never have been committed.
+//! * The last membership in the node's own log. This is the usual case.
+//! * The last membership that the node knows to be committed. The last one in its log may belong to a change that was
+//!   never committed, and may need a voter that never responds.
+//! * The newest membership that the node has heard of. The members may have changed while the node was down, so that
+//!   those in its log no longer exist. Therefore both sides of an introduction send the membership that they know.
 //!
 //! A node that is the only voter, as far as it knows, would be a majority by itself. But other members may have joined
 //! that it does not know of. Such members connect to it regularly, so the node first waits for a short time.
@@ -70,7 +73,8 @@ struct Process {
 #[derive(Default)]
 pub struct AdmissionControl {
     pub metrics: SharedMetrics,
-    /// Empty until the state is loaded. Until then there are no records to check, so every process is admitted.
+    /// Empty until the state is loaded. Until then, this node connects to its peers only to repair its own log or Raft
+    /// snapshot. It has no records to check them against, so every handshake succeeds.
     pub published: OnceLock<Arc<Published>>,
     /// Each node's latest process that has passed [`AdmissionControl::check_log_end`], and when it first connected.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
@@ -137,9 +141,9 @@ impl AdmissionControl {
             return Ok(());
         }
 
-        let known = self.acknowledged_by(node);
-        if start.log_end < known {
-            return Err(RejectionReason::OldLog { node, found: start.log_end, known });
+        let acknowledged = self.acknowledged_by(node);
+        if start.log_end < acknowledged {
+            return Err(RejectionReason::OldLog { node, found: start.log_end, known: acknowledged });
         }
 
         // A delayed handshake of an earlier process must not replace the record of a later process, which would then be
@@ -152,8 +156,8 @@ impl AdmissionControl {
 
     /// The last committed entry that another node is known to have. Only a leader knows one; otherwise this is 0.
     ///
-    /// Only committed entries count, because a later leader may have made the node remove uncommitted ones. So the
-    /// result is right even if this node no longer leads, and does not know that yet.
+    /// An acknowledged entry that is not committed does not count, because a later leader may have made the node remove
+    /// it. No leader removes a committed entry, so the result is right even if this node has been deposed unawares.
     fn acknowledged_by(&self, node: NodeId) -> u64 {
         let metrics = self.metrics.now();
         // A leader's metrics also list its own progress, which is not an acknowledgement of another node.
@@ -273,7 +277,7 @@ impl AdmissionControl {
             .map(|membership| KnownVoters { entry: *membership.log_id(), voters: Voters::of(&membership) })
             .filter(|known| !known.voters.is_empty())
             .collect();
-        // Before this node has a membership, the configured nodes count as voters.
+        // While the node's own log contains no membership, the nodes in its configuration count as the voters.
         if has_no_membership {
             let configured = peers.configured.keys().copied().collect();
             known.push(KnownVoters { entry: None, voters: Voters::from([configured]) });

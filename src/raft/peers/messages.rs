@@ -1,9 +1,10 @@
 //! The messages between nodes.
 //!
-//! A message has a kind, a header and a body. The kinds 1 to 63 are reserved for this module. The header is a format
-//! byte and a value in bincode. The body carries bulk data, and is empty for most kinds:
+//! A message has a kind, a header and a *message body*. The kinds 1 to 63 are reserved for this module. The header is a
+//! format byte and a value in bincode. The message body carries bulk data, and is empty for most kinds:
 //!
-//! * For [`APPEND`], it contains the bodies of the entries in order.
+//! * For [`APPEND`], [`FETCH_ENTRIES`] and [`FETCH_BODIES`], it contains the bodies of log entries, one after the
+//!   other. The header gives their lengths.
 //! * For [`SNAPSHOT_ITEMS`] and [`FETCH_STATE`], it contains *items*: the pieces of bounded size into which a state is
 //!   split for a Raft snapshot. Each item follows its length (u32, little endian).
 //!
@@ -47,25 +48,27 @@ pub const FETCH_ENTRIES: u8 = 10;
 /// Asks for a hash, to compare replicas. Request: the index of an entry. Response: the hash of the receiver's state
 /// after that entry, or `None` if the entry is not applied yet or the hash is no longer kept.
 pub const HASH_AT: u8 = 11;
-/// Asks for the next items of the receiver's state. Request: a counter of these requests, where 0 asks for the first
-/// items. Response: [`FetchedState`], with the items as its body.
+/// Asks for the next items of the receiver's state. Request: how many of these requests the sender has made before in
+/// this transfer, so 0 begins a transfer. Response: [`FetchedState`], with the items in the message body.
 pub const FETCH_STATE: u8 = 12;
 /// Asks for admission. Request: the membership that the sender knows. Response: the membership that the receiver knows.
 /// The handshake of the connection has exchanged all else that admission needs.
 pub const INTRODUCE: u8 = 13;
 /// Request: the newest format of the state that the sender reads. Response: the newest one that the receiver reads.
 pub const FORMAT_READ: u8 = 14;
-/// A new leader asks how much time has passed without a leader. Request: the term of the last stamp. Response: what the
-/// cluster time would be now if it had advanced since that stamp, or `None` if the receiver does not know.
+/// A new leader asks how much time has passed without a leader, during which the cluster time has stood still.
+/// Request: the term of the last stamped entry. Response: the cluster time of the last stamp that the receiver has
+/// seen, plus the time that has passed since then. `None`: the receiver's last stamp is not of that term.
 pub const TIME_PASSED: u8 = 15;
 /// From a node with readers to the leader. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
-/// The leader asks a data node how far its snapshot reaches, because witnesses free only bodies that the snapshots of
-/// data nodes cover. Request: an index. If the receiver has applied that entry and its newest snapshot ends earlier, it
-/// begins another snapshot. Response: the index of the newest finished snapshot.
+/// The leader asks a data node how far its snapshot reaches, to decide how far the horizon ([`HORIZON`]) may rise.
+/// Request: the index that the leader wants covered. If the receiver has applied that entry and its newest snapshot
+/// ends earlier, the receiver begins another snapshot. Response: the index of the newest finished snapshot.
 pub const COVERED: u8 = 17;
-/// The leader tells a witness the *horizon*: the index up to which witnesses may free all bodies. Request: a committed
-/// horizon. The response is empty.
+/// The leader tells a witness the *horizon*: the index up to which witnesses may free all bodies, because the snapshots
+/// of enough data nodes cover these entries. Request: the horizon, as a committed entry has set it. The response is
+/// empty.
 pub const HORIZON: u8 = 18;
 /// A node with a full disk asks which bodies it may free. Request: the indexes of entries. Response: those of the
 /// entries that the receiver has applied, and whose bodies are *dead*, which means that no file refers to them.
@@ -122,7 +125,7 @@ pub struct Appended {
 /// What a node reports about its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
-    /// Bytes that can be written, without the reserve that the log has set aside for a full disk.
+    /// The free bytes. The reserve that the log has set aside for a full disk does not count as free.
     pub free: u64,
     /// The last entry that was written before the measurement; 0: none.
     pub durable: u64,
@@ -167,8 +170,8 @@ pub struct Transfer {
     pub last: Option<EntryId>,
 }
 
-/// The response to a [`Transfer`]. Earlier releases have further variants, with the reason why a transfer was refused.
-/// The sender has no use for that reason.
+/// The response to a [`Transfer`]. It is an enum because earlier releases also send variants that say why they refuse a
+/// transfer. Here such a response fails to decode, and so is an error like any other failed request.
 #[derive(Serialize, Deserialize)]
 pub enum Transferred {
     Accepted,
@@ -234,7 +237,8 @@ pub struct LeaseRequest {
     /// The leader's term, as the sender knows it.
     pub term: u64,
     /// The sender has heard the entries up to this index: neither it nor its clients give answers that these entries
-    /// outdate. 0 if the sender has received no entry of the term `term` yet.
+    /// outdate. 0 if the sender has received no entry of the term `term` yet: its log may then end with entries that
+    /// the leader will replace.
     pub heard: u64,
     /// The sender gives its lease back.
     pub ends: bool,
@@ -246,7 +250,7 @@ pub struct LeaseAnswer {
     pub term: u64,
     /// The leader's last entry. The holder of a new lease answers nothing before it has applied that entry.
     pub first: u64,
-    /// How long the lease lasts, from when the request arrived. 0: there is none.
+    /// How long the lease lasts, from when the request arrived at the leader. 0: no lease is granted.
     pub micros: u64,
 }
 
@@ -374,7 +378,7 @@ impl AppendAnswer {
     }
 }
 
-/// Append an item to the body of a SnapshotItems message. `false`: it does not fit.
+/// Append an item to a message body. `false`: it does not fit into the frame.
 pub fn push_item(body: &mut BytesMut, item: &Bytes) -> bool {
     let fits = body.len() + 4 + item.len() <= FRAME_BODY_BYTES_MAX;
     if fits {
@@ -384,7 +388,7 @@ pub fn push_item(body: &mut BytesMut, item: &Bytes) -> bool {
     fits
 }
 
-/// The items of a SnapshotItems message.
+/// Split a message body into the items that [`push_item`] has appended.
 pub fn items(mut body: Bytes) -> Result<Vec<Bytes>, CodecError> {
     let mut items = Vec::new();
     while !body.is_empty() {

@@ -6,8 +6,9 @@
 //!
 //! A body is *live* while a file refers to it, and *dead* afterwards. For example, a [`Fetcher`] asks for the bodies 41
 //! and 42. The peer sends body 41, but says that body 42 is dead at index 90: no file refers to it in the committed
-//! state after entry 90. The receiver does not need body 42, because it applies entry 90 before it answers linearizable
-//! reads.
+//! state after entry 90. The receiver can do without body 42, even if a file still refers to it in the receiver's older
+//! state. A linearizable read waits until all completed changes are applied, including entry 90, and so never needs
+//! body 42.
 //!
 //! A witness frees even live bodies, up to its *horizon*: the index up to which enough data nodes have them. It reports
 //! such a body as unreadable, and never as dead, so that the receiver asks another node.
@@ -38,8 +39,8 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const ASKED_MAX: usize = 256;
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// If a request fails because no node can send one of its bodies, [`Fetcher::fetch_missing`] continues with the next
-/// request. It tolerates so many failed requests, and then gives up.
+/// How many requests of one [`Fetcher::fetch_missing`] may fail because no node can send one of their bodies. Up to
+/// this limit, it continues with the next request.
 const FAILED_REQUESTS_MAX: usize = 16;
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
@@ -48,7 +49,7 @@ const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// An empty range of indexes, for the parameter `maybe_uncommitted` of [`all_missing`]: every body in the log counts.
+/// The value of `maybe_uncommitted` for [`all_missing`] if no entry is in doubt: an empty range of indexes.
 pub const ALL_COMMITTED: Range<u64> = 0..0;
 
 /// Respond to a peer's request for bodies. Reads the disk. Returns the response, and the indexes of the bodies that
@@ -120,7 +121,7 @@ pub async fn missing(log: &Log, state: &State, from: LogIndex, maybe_uncommitted
 ///
 /// The log's own entries at the indexes `maybe_uncommitted` may differ from the committed ones, and so may their
 /// bodies. At these indexes, a body counts as present only if it was *imported*: fetched from a peer, and stored
-/// without its entry.
+/// without its entry. An imported body is the right one, because peers send only the bodies of applied entries.
 pub fn all_missing(
     log: &Log,
     state: &State,
@@ -146,8 +147,9 @@ impl Fetcher {
     /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
     /// indexes of those that turn out to be dead.
     ///
-    /// The indexes `maybe_uncommitted` must all be above the last purged entry. `retention` tells a witness its
-    /// horizon. `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
+    /// Purged entries are committed, so the indexes `maybe_uncommitted` must all be above the last purged entry.
+    /// `retention` tells a witness its horizon. `report_remaining` is called before each request, with the bytes of
+    /// files that remain to be asked for.
     ///
     /// If no node can send one of the bodies, this fails, but fetches the other bodies first. So one damaged file does
     /// not leave the other files with a copy less.
@@ -190,6 +192,7 @@ impl Fetcher {
 
             match self.fetch(wanted).await {
                 Ok(found_dead) => dead.extend(found_dead),
+                // No node can send one of these bodies. Fetch the later bodies all the same, and fail in the end.
                 Err(e) if e.kind() == io::ErrorKind::NotFound && failures.len() < FAILED_REQUESTS_MAX => {
                     failures.push(e)
                 }
@@ -239,8 +242,8 @@ impl Fetcher {
         wanted: &mut Vec<u64>,
         dead: &mut Vec<u64>,
     ) -> io::Result<()> {
-        // Each request is for the bodies that have no response yet. Those that the node could not send stay at the
-        // front of `wanted`, and are not asked for again. This is their number.
+        // `wanted` begins with the `unreadable` bodies for which the node has responded without a usable copy. They
+        // stay in `wanted` for the next node, and this node is asked only for the bodies after them.
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
@@ -268,7 +271,7 @@ impl Fetcher {
         mut contents: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
-        // The bodies may use the log's reserve for a full disk, except for the reserve's last segment.
+        // The log sets some segments aside for a full disk. Fetched bodies may use all but one of them.
         if self.log.free_space().with_reserve < contents.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }

@@ -5,9 +5,13 @@
 //! the *items*, with one message of items for each request ([`Exports`]).
 //!
 //! A peer's state contains only committed entries, so it may replace anything here. This node keeps its vote, and the
-//! entries of its log that continue that state. It first stores the bodies to which the state refers, then writes the
-//! Raft snapshot, and last purges the entries that contradict the snapshot. So a crash leaves either the damaged
-//! snapshot, or the new one with all its bodies.
+//! entries of its log that continue that state. It stores the state in three steps, after each of which it may crash:
+//!
+//! 1. It fetches the bodies to which the state refers. After a crash, the Raft snapshot is still damaged, and the
+//!    repair begins again.
+//! 2. It writes the new Raft snapshot. After a crash, the next start finds that snapshot with its bodies, and does
+//!    step 3 itself ([`purge_bad`](crate::storage::entries::purge_bad)).
+//! 3. It purges its log, if the log does not lead up to the new Raft snapshot.
 
 use super::bodies::Fetcher;
 use crate::base::blocking::{blocking, durable, is_full};
@@ -129,8 +133,8 @@ pub async fn fetch_snapshot(
                     tracing::warn!("fetched the state of node {node} at entry {index}, because here {damage}");
                     return Ok(());
                 }
-                // No other peer can help if this disk is full. The operator must then learn that, and not of the
-                // damage. `is_full` holds only for a storage error, so the fallback to `damage` is never used.
+                // No other peer can help if this disk is full, so report the full disk instead of the damage. `is_full`
+                // holds only for a storage error, so `unwrap_or` never falls back to `damage`.
                 Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).duplicate()),
                 Err(e) => why = format!("node {node}: {e}"),
             }
@@ -170,7 +174,8 @@ async fn fetch_from(
     let ignore_progress = |_| ();
     // The bodies of all entries are checked, from the first one on.
     let from = LogIndex(0);
-    // A body is dead if the peer has deleted its files in the meantime. Such a body may stay missing.
+    // The peers go on applying entries, which may delete or overwrite a file of `state`. A peer then reports the file's
+    // bodies as dead. They may stay missing, because this node applies the same entries before it serves a read.
     let dead = fetcher.fetch_missing(&state, retention, from, maybe_uncommitted, ignore_progress).await?;
 
     let first_needed = retention.first_needed(&state);
@@ -184,8 +189,9 @@ async fn fetch_from(
         .await?;
     }
 
-    // If the log lacks the Raft snapshot's last entry, it ends earlier or contradicts the snapshot. A purge up to an
-    // entry that the log lacks also removes the later entries, so that the log continues right after the snapshot.
+    // The log must continue right after the Raft snapshot. If the log lacks the snapshot's last entry, it ends too
+    // early, or has entries that were never committed. In both cases `purge` empties the log, and makes it begin after
+    // `meta.last`.
     let log_continues_snapshot = log.entry_id(meta.last.index) == Some(meta.last);
     if !log_continues_snapshot {
         durable(|done| log.purge(meta.last, done)).await?;

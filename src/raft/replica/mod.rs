@@ -86,9 +86,9 @@ pub struct ReplicaInner {
     pub(super) parts: Arc<Parts>,
     /// Gives the cluster time for stamps while this node leads.
     pub(super) clock: Clock,
-    /// Tells which attempts of commands are too late to be proposed.
+    /// Tells whether a client's attempt to send a command has arrived too late, so that the leader must refuse it.
     pub(super) barrier: Barrier,
-    /// The bodies of such late attempts, which the clients need not send again.
+    /// The bodies of such refused attempts. The client's next attempt then sends only the command, without the body.
     pub(super) late_bodies: LateBodies,
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
@@ -120,7 +120,8 @@ pub struct ReplicaInner {
 }
 
 /// The last command that creates a snapshot of the tree, with the leader's *verdict* filled in: whether memory and
-/// disks have room for the snapshot. If the client repeats the command, the leader reuses the verdict.
+/// disks have room for the snapshot. If delegations block the command, it is proposed a second time, and their mounts
+/// pause until then. Computing a verdict can take long, so the second proposal reuses this one.
 #[derive(Clone)]
 pub(super) struct SnapshotVerdict {
     session: SessionId,
@@ -132,8 +133,10 @@ impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
     /// A node that founds a cluster alone would lead it at once. That would be wrong if the cluster exists already, and
-    /// only this node's disk was lost. So the node first waits for its admission, which gives other members the time to
-    /// connect. If a member connects, the cluster exists: then this call fails, or this process is rejected.
+    /// only this node's disk was lost. So the node first waits for its admission, which gives the members of an
+    /// existing cluster the time to connect. Such a member either rejects this process, which ends it, or sends a
+    /// membership with further voters. In the second case this node alone is no majority any more, and this call fails
+    /// unless enough of those voters admit the node within [`FOUNDING_TIME`].
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
@@ -163,9 +166,10 @@ impl Replica {
     /// that was sent after this call began (`core/raft_core.rs`, `handle_get_linearizer`). Concurrent calls share their
     /// heartbeats, and one majority serves all calls that began before it.
     ///
-    /// In a new term, the index is at least that of the leader's own first entry (`ReadLogId::new`). So nothing is read
-    /// before all entries of earlier terms are applied. That holds after a restart too, because a restarted leader does
-    /// not resume its term, and a restarted follower asks the leader.
+    /// A new leader may not know yet which entries of earlier terms are committed. Therefore the index is at least that
+    /// of the leader's own first entry (`ReadLogId::new`), so nothing is read before all entries of earlier terms are
+    /// applied. This also covers a leader that has restarted, and has forgotten what was committed: it never resumes
+    /// its term, so it can lead only in a new one.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
@@ -333,6 +337,7 @@ impl Replica {
     /// Leader only: the bytes that may be promised to mounts with write-behind, for changes that they send later. These
     /// bytes must fit on the witnesses too, because a witness has to keep the bodies if a data node fails.
     pub fn reservable_bytes(&self) -> u64 {
+        // As in `writable_bytes`, the proposals that are not in the log yet are not subtracted.
         let bytes_in_flight = 0;
         self.writable_bytes().min(self.parts.disks.free_on_witnesses(bytes_in_flight))
     }
@@ -436,7 +441,8 @@ impl Replica {
         }
 
         self.check_running()?;
-        // Building an error reads openraft's metrics again, so it must happen after this read has ended.
+        // The closure runs under the lock of openraft's metrics, and building an error takes that lock again. So the
+        // closure only determines the role.
         let role = self.parts.metrics.read(|metrics| {
             // A vote is *committed* when its candidate has won. That alone does not show that this node leads, because
             // a former leader still has its committed vote after a restart. So the role is checked too.

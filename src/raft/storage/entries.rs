@@ -8,6 +8,8 @@
 //! its index. The log accepts the copy only if its id, the term and the index, is that of the damaged entry. If that id
 //! is unreadable too, the copy must fit the entries before and after it.
 //!
+//! A starting node needs no copies of damaged entries that its Raft snapshot covers: [`purge_bad`] removes them.
+//!
 //! This file fetches whole entries. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
 
 use crate::base::blocking::{blocking, durable, io_error};
@@ -50,7 +52,10 @@ pub fn serve(log: &Log, published: &Published, range: Range<u64>) -> io::Result<
     messages::message(FETCH_ENTRIES, &entries, bodies).map_err(io_error)
 }
 
-/// Fetch the entries of this range from the peer that has most of them. The result may be incomplete, or empty.
+/// Fetch copies for a gap in the log, from the peer that has most of them. The result may be incomplete, or empty.
+///
+/// `range` ends one entry after the gap: if the entries 7 and 8 are unreadable, it includes entry 9. The log only
+/// compares the copy of entry 9 with its own, so a result without that copy is complete too.
 ///
 /// The log is not open yet, and it contains the membership. So the caller passes the `members` that the node remembers
 /// elsewhere. This blocks, and must be called within a runtime, on a thread that may block.
@@ -74,8 +79,7 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // The last index of the range, `range.end - 1`, is the entry after the gap. The log wants that entry only
-            // to compare it with its own. So a copy is complete if it reaches the end of the gap, `range.end - 2`.
+            // The last entry of the gap is `range.end - 2`.
             let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
             if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {
@@ -162,30 +166,31 @@ async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
     Ok(true)
 }
 
-/// At a start, purge the entries up to `snapshot`, the last entry of the newest Raft snapshot, if they are unusable.
+/// At a start, purge the entries up to `snapshot_end`, the last entry of the newest Raft snapshot, if they are
+/// unusable.
 ///
 /// The node itself does not need these entries, and keeps them only for peers that lag a little. They are unusable in
 /// two cases:
 ///
 /// * One of them is damaged.
-/// * The log neither contains nor has purged the entry `snapshot`. That happens if the node has crashed after it
+/// * The log neither contains nor has purged the entry `snapshot_end`. That happens if the node has crashed after it
 ///   installed a peer's Raft snapshot, and before it purged its log. The log may then contain entries that were never
 ///   committed.
 ///
 /// The purge keeps the bodies to which files refer. A damaged one is repaired when it is read.
-pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
-    let is_purged = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot.index);
-    let log_fits_snapshot = is_purged || log.entry_id(snapshot.index) == Some(snapshot);
+pub async fn purge_bad(log: &Log, snapshot_end: EntryId) -> io::Result<()> {
+    let is_purged = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot_end.index);
+    let log_fits_snapshot = is_purged || log.entry_id(snapshot_end.index) == Some(snapshot_end);
     let why = if log_fits_snapshot {
         let reading = log.clone();
-        let damage = blocking(move || Ok(first_damage(&reading, snapshot.index + 1))).await?;
+        let damage = blocking(move || Ok(first_damage(&reading, snapshot_end.index + 1))).await?;
         let Some(damage) = damage else { return Ok(()) };
         damage.to_string()
     } else {
         "it contradicts the snapshot".into()
     };
-    tracing::warn!("purged the log up to entry {}, which a snapshot covers: {why}", snapshot.index);
-    durable(|done| log.purge(snapshot, done)).await
+    tracing::warn!("purged the log up to entry {}, which a snapshot covers: {why}", snapshot_end.index);
+    durable(|done| log.purge(snapshot_end, done)).await
 }
 
 /// The damage of the first entry before `end` whose header or command is damaged. Other errors, such as a failed read,
