@@ -1,14 +1,17 @@
 //! Whether a thread has left a *section*: a short piece of the kernel's code in which the thread cannot sleep.
 //!
-//! For example, the mount has sent a thread a reply, and must wait until the thread has stored the reply in the
-//! kernel's caches. That takes microseconds, but the thread may get no processor for a long time, and the kernel does
-//! not report when the thread is done. So the mount looks for one of two proofs that the thread has left the section:
+//! For example, a thread sleeps until the mount replies to its request. The reply wakes the thread, which then stores
+//! the reply in the kernel's caches. That section takes microseconds, but the thread may get no processor for a long
+//! time, and the kernel does not report when the thread is done. From the wake-up to the end of the section, the thread
+//! is *awake*, and stays in the kernel. So each of these proves that it has left the section:
 //!
-//! * The thread has slept since.
-//! * The kernel's timer interrupt has found the thread in user mode since.
+//! * The thread has slept again.
+//! * The kernel's timer interrupt has found the thread in user mode.
 //!
-//! The thread's run time is no proof: in a virtual machine, it also grows while the host has paused the processor. Run
-//! time serves only as a last resort, because a thread that only computes may never give a proof.
+//! [`Awake`] looks for these proofs. But a thread that only computes may never give one: it does not sleep, and its
+//! time in user mode cannot be read if its process has other threads. As a last resort, [`Progress`] accepts that the
+//! thread has had enough run time. That is no proof, because in a virtual machine the run time also grows while the
+//! host has paused the processor.
 
 use keelfs_base::proc;
 use keelfs_proxy::since_boot;
@@ -84,7 +87,7 @@ impl Progress {
     pub fn of(tid: u32) -> Option<Progress> {
         let counts: Schedstat = proc::parse(tid, "schedstat")?;
         let run_time = Duration::from_nanos(counts.sum_exec_runtime);
-        // A thread that has sent a request has run. A run time of zero shows no progress with which to compare.
+        // The thread has sent a request, so it has run. If `/proc` shows zero nevertheless, the figure is of no use.
         if run_time.is_zero() {
             return None;
         }
@@ -94,8 +97,8 @@ impl Progress {
     /// Whether the thread has processed the reply for which it waited when `self` was read. That reply must have been
     /// sent since.
     ///
-    /// The thread has processed it if the thread now sleeps or has ended. Once `patience` has passed since the reading,
-    /// enough run time counts too.
+    /// The reply has woken the thread, so the thread has processed it if the thread sleeps again, or has ended. Once
+    /// `patience` has passed since the reading, enough run time counts too.
     pub fn has_processed_reply(self, patience: Duration) -> bool {
         let is_overdue = since_boot() >= self.read_at + patience;
         let is_awake = Awake::of(self.tid).is_some();
@@ -105,8 +108,9 @@ impl Progress {
 
     /// Whether the thread has run for a whole section between the `earlier` reading and this one.
     fn has_run_since(self, earlier: Progress) -> bool {
-        // The kernel shows the exact run time only for a thread that is not on a processor. If the thread has not got a
-        // processor anew, it may still have had one at the earlier reading.
+        // A thread that waits for a reply is usually off the processor, where the kernel shows its exact run time, and
+        // needs a new turn to continue. If it has run without a new turn, it was still on a processor at the earlier
+        // reading. That reading may then be too low, so a part of the difference may lie before it.
         let has_new_turn = self.turns > earlier.turns;
         let needed = if has_new_turn { SECTION_TIME } else { SECTION_TIME_IF_RUNNING };
         self.run_time >= earlier.run_time + needed

@@ -122,7 +122,8 @@ impl LossRecord {
         self.losses.push(loss);
         self.losses.sort_by_key(|loss| loss.at);
         if self.losses.len() > LOSSES_MAX {
-            // The merged loss keeps the later time, so it concerns every program that either loss concerned.
+            // A loss concerns those of its writers that started before it. So with the later time and the writers of
+            // both, the merged loss concerns every program that either loss concerned.
             let oldest = self.losses.remove(0);
             let merged = &mut self.losses[0];
             merged.inodes = None;
@@ -138,7 +139,8 @@ impl LossRecord {
         let damaged = LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
         let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or(damaged);
 
-        // The marker of a mount that still runs is read again and again, so skip the losses that are already known.
+        // After a lazy unmount, the earlier mount may still run. Its marker is then read again and again, so skip the
+        // losses that this record already has.
         losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
         for loss in losses {
             self.add(loss);
@@ -154,8 +156,9 @@ impl LossRecord {
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
                  made them, and repeat their work"
             );
-            // The time of the kill is unknown, so the start of this mount's process stands in for it. The present time
-            // would be too late: a program may have started since, and already wait for this mount, with nothing lost.
+            // A loss concerns only programs that started before it, but the time of the kill is unknown. The start of
+            // this mount's process stands in for it. The present time would also include programs that have started
+            // since and wait for this mount to come up, although they have lost nothing.
             let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
             self.add(Loss::new(at, writers, None));
         }

@@ -3,11 +3,16 @@
 //! With write-behind, a change returns before the cluster has it. If the mount's session then ends, the change is lost,
 //! and its program must get errors instead of building on it.
 //!
-//! It is not enough to fail the open descriptors. In `cp a b && keelfs sync DIR && rm a`, the process of `sync` may
-//! start after the loss, and opens no file that has changed. So the rules are about whole
-//! [programs](crate::callers::program), such as that shell with all its commands. A program is identified by the *SIDs*
-//! of its processes, the ids that setsid(2) assigns. Below, "older" means that the program or the open file existed at
-//! the time of the loss:
+//! It is not enough to fail the descriptors through which the lost changes were made. Take the shell command
+//! `cp a DIR/b && keelfs sync DIR && rm a`:
+//!
+//! 1. `cp` queues its changes, and exits with success.
+//! 2. The session ends, and `b` is lost.
+//! 3. `keelfs sync` starts. It is a new process, and never opens `b`. If it succeeded, `rm` would delete the only copy.
+//!
+//! So the rules are about whole [programs](crate::callers::program), such as that shell with all its commands. A
+//! program is identified by the *SIDs* of its processes, the ids that setsid(2) assigns. Below, "older" means that the
+//! program or the open file existed at the time of the loss:
 //!
 //! | the caller | fails with `EIO` |
 //! |---|---|
@@ -40,8 +45,8 @@ use std::time::{Duration, Instant};
 
 /// Reading a thread's program from `/proc` takes longer than queueing a change. So the result is reused for this time.
 const FRESH_TIME: Duration = Duration::from_secs(1);
-/// How long a thread's program stays in memory. The program is read before a change, and is needed again when the
-/// change enters the queue, which may be much later than [`FRESH_TIME`].
+/// How long a thread's program stays in memory. `has_lost` reads the program before a change. `note_queued` needs it
+/// again when the change enters the queue, perhaps long after [`FRESH_TIME`], and cannot wait for `/proc`.
 const KEPT_TIME: Duration = Duration::from_secs(30);
 /// The time limit for reading `/proc`. A read blocks while the process concerned is in `execve`, and that `execve` may
 /// wait for the very request that reads. Only the limit ends such a deadlock.
@@ -202,7 +207,8 @@ impl Losses {
         true
     }
 
-    /// One running process of each program that has lost changes. This reads `/proc`, and so may block.
+    /// The running processes that stand for the programs with lost changes, as [`running_writers`] chooses them. A
+    /// process may be listed several times. This reads `/proc`, and so may block.
     pub fn hit_processes(&self) -> Vec<Process> {
         self.import_earlier_markers();
         let losses: Vec<Loss> =
@@ -246,8 +252,9 @@ impl Losses {
 
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
-        // The *leader* of a SID is the process that has called `setsid`. While it runs, all threads with the SID have
-        // the same program. Afterwards they may differ, so the result holds only for this thread.
+        // A thread's program is found through the *leader* of its SID, the process that has called `setsid`. So while
+        // the leader runs, the result holds for all threads with the SID. Once the leader has ended, the program is
+        // found through the thread's own ancestors, so the result holds only for this thread.
         let key = match program.sid_with_leader() {
             Some(sid) => CallerKey { sid, thread: None },
             None => CallerKey { sid: proc::sid_of(thread), thread: Some(thread) },
@@ -320,7 +327,8 @@ impl Programs for Losses {
     /// The queue was given up, with changes of the inodes `changed`. `borrowed` are all inodes that were delegated to
     /// this mount.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]) {
-        // The attributes of these inodes may now go back to older values, which the mount must pass on to the kernel.
+        // The mount normally never gives the kernel older attributes than before. But without the lost changes, the
+        // cluster's attributes of these inodes may be older, and the kernel must get them.
         for ino in borrowed {
             self.inodes.with(*ino, |inode| inode.note_lost_changes());
         }
@@ -339,6 +347,7 @@ impl Programs for Losses {
         }
     }
 
+    /// Whether the thread's program is a writer of any loss: the first rule of the module's table.
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool> {
         Box::pin(self.refuses(thread, Loss::may_have_hit))
     }

@@ -124,8 +124,8 @@ impl Fencing {
     ///
     /// * The lock is still held, although the holder's processes, the locker and any opener of the file, have ended.
     /// * The process has no newer lock on the file, in the `live` session.
-    /// * The process has the file open. The `refresher`, a helper thread of the mount, can look that up in `/proc`.
-    ///   Without a refresher, the answer is no.
+    /// * The process has the file open. [`Refresher::find`] looks that up among the process's descriptors in `/proc`;
+    ///   the refresher has no other role here. If the mount has no refresher, the answer is no.
     pub fn has_inherited_lock(
         &self,
         lineage: &Lineage,
@@ -150,14 +150,15 @@ impl Fencing {
         }
     }
 
-    /// The running processes that have lost a lock or changes, in the order of their ids. This reads `/proc`, which
-    /// blocks while one of the processes is in `execve`.
+    /// The running processes that a loss has *hit*: they have lost a lock or changes. They come in the order of their
+    /// ids. This reads `/proc`, which blocks while one of the processes is in `execve`.
     pub fn hit_processes(&self) -> Vec<(Process, Harm)> {
         let holders = self.holders_of_lost_locks();
         let refused = self.refused.processes();
         let writers = self.losses.as_ref().map(|losses| losses.hit_processes()).unwrap_or_default();
 
-        // A process may be in several lists. It is reported once, with the harm of the last loop that inserts it.
+        // A process may be in several lists, but is reported with one harm. Each loop overrides the preceding ones, so
+        // lost changes take precedence over a lost lock, and both over the harm recorded with an error.
         let mut by_id = BTreeMap::new();
         for (process, harm) in refused {
             by_id.insert(process.pid, (process, harm));

@@ -4,10 +4,14 @@
 //! later writes the whole page back, perhaps with the old byte 100. So the mount remembers recent writes, and lays them
 //! over such a page.
 //!
-//! Files are open for direct IO, so `write(2)` bypasses the page cache (`fuse_direct_io` in fs/fuse/file.c): the kernel
-//! writes back and drops the cached pages of the range, sends the write, and drops the pages again. If a mapping reads
-//! and dirties a page in between, the kernel later sends the whole page as a *write-back*, with bytes that are older
-//! than the write. The mount cannot tell that request from any other write-back. So it follows two rules:
+//! Files are open for direct IO, so `write(2)` bypasses the page cache (`fuse_direct_io` in fs/fuse/file.c):
+//!
+//! 1. The kernel writes back and drops the cached pages of the range, and sends the write to the mount.
+//! 2. A mapping reads the page again, still with the old byte 100, and stores to byte 0.
+//! 3. The write completes. Recent kernels drop the pages once more, but a dirty page must be saved first.
+//! 4. The kernel sends the whole page to the mount, as a *write-back*. Its old byte 100 would undo the write.
+//!
+//! The mount cannot tell that request from any other write-back. So it follows two rules:
 //!
 //! * A write and a write-back that overlap are sent to the cluster one after the other, in the order of arrival. They
 //!   are never in flight together.
@@ -20,9 +24,12 @@
 //!
 //! A second case concerns the end of the file. The kernel zeroes the part of a page after the end when it writes the
 //! page back, and when it learns a new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c,
-//! `fuse_change_attributes_i` in fs/fuse/inode.c). Its file size may be outdated at that moment. For example, an append
-//! has grown the file from 5 to 8 bytes, and the page has read all 8. The kernel still believes in 5, zeroes the last
-//! three, and writes the page back.
+//! `fuse_change_attributes_i` in fs/fuse/inode.c). Its file size may be outdated at that moment. For example:
+//!
+//! 1. An append grows the file from 5 to 8 bytes. The kernel has not processed the reply yet, so its size is still 5.
+//! 2. A mapping reads the page, which gets all 8 bytes, and stores to it. The second rule no longer protects the
+//!    append, because the page read has returned it.
+//! 3. The kernel zeroes the three bytes after its size of 5, and the write-back brings those zeros to the mount.
 //!
 //! The mount recognizes such a page: it ends in zeros, which begin where a remembered write extended the file. The
 //! remembered writes then replace the zeros, except where a later page read has shown that the file has other bytes by
@@ -32,10 +39,10 @@
 //! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
 //! the file since it was opened here, which is rare.
 //!
-//! Absent on purpose: asking the kernel to drop the pages after each write. Linux 6.18, and stable kernels since late
-//! 2025, do that themselves. On older kernels, a page that is read at the very moment of a write may keep the old bytes
-//! until the next request for the file's attributes. (Asynchronous `O_DIRECT` makes no difference: without
-//! FUSE_ASYNC_DIO, which is not requested, the kernel waits for the reply.)
+//! Absent on purpose: a request of the mount to drop the pages after each write. Linux 6.18, and stable kernels since
+//! late 2025, drop them unasked. On older kernels, a page that is read at the very moment of a write may keep the old
+//! bytes until the next request for the file's attributes. (Asynchronous `O_DIRECT` writes take the same steps as other
+//! writes: the mount does not request FUSE_ASYNC_DIO, so the kernel waits for their replies too.)
 
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Ino, LogIndex};
@@ -68,8 +75,8 @@ pub struct Overlay {
 #[derive(Default)]
 struct OverlayState {
     inodes: HashMap<Ino, InodeWrites>,
-    /// The remembered writes of all inodes, oldest first. An item stays here if its write is forgotten early, as at a
-    /// close.
+    /// The order in which the remembered writes of all inodes expire, oldest first. If a write is forgotten early, as
+    /// at a close, its item stays here, and expires without effect.
     remembered: VecDeque<Remembered>,
     /// The memory of all remembered writes.
     bytes: usize,

@@ -20,9 +20,10 @@ const NOTIFY_STORE: u32 = 4;
 const NOTIFY_PRUNE: u32 = 9;
 /// `struct fuse_out_header`, in bytes.
 const HEADER_BYTES: usize = 16;
-/// Limit of the nodes in one `FUSE_NOTIFY_PRUNE`.
-const INODES_MAX: usize = 4096;
-/// Limit of the bytes that one message claims to store. A system call writes less than 2 GiB.
+/// Limit of the node ids in one `FUSE_NOTIFY_PRUNE`.
+const PRUNED_IDS_MAX: usize = 4096;
+/// Limit of the length that [`Notifier::extend`] gives in its `FUSE_NOTIFY_STORE`. The length counts as part of the
+/// message, and one system call writes less than 2 GiB.
 const STORE_BYTES_MAX: u64 = 1 << 30;
 /// The offset -1 in `FUSE_NOTIFY_INVAL_INODE`, with which the kernel drops no pages.
 const KEEP_PAGES: u64 = u64::MAX;
@@ -50,7 +51,8 @@ impl Notifier {
     }
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
-        // The further ids of a directory need no message: the kernel may cache no attributes of such a directory.
+        // One id is enough even for a directory with several ids: the mount never lets the kernel cache the attributes
+        // of such a directory, so there is nothing to drop under its other ids.
         let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
         // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. The length 0 means up to the end.
         self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
@@ -81,7 +83,7 @@ impl Notifier {
     /// sends `forget` for each inode that has no cached name left.
     pub fn prune(&self, inodes: &[Ino]) {
         let nodes: Vec<INodeNo> = inodes.iter().flat_map(|ino| self.directory_nodes.ids(*ino)).collect();
-        for chunk in nodes.chunks(INODES_MAX) {
+        for chunk in nodes.chunks(PRUNED_IDS_MAX) {
             // `struct fuse_notify_prune_out`: the count and padding. The node ids follow.
             let mut body = [chunk.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
             body.extend(chunk.iter().flat_map(|node| node.0.to_ne_bytes()));

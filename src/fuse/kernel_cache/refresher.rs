@@ -1,14 +1,19 @@
 //! Lowers the kernel's size of a file, and learns whether that has worked.
 //!
-//! Suppose that another mount truncates a file from 200 to 100 bytes, and a program here calls `lseek(SEEK_END)`. The
-//! kernel asks for the attributes, but then takes the size from its own *copy* of them. Only a reply can lower the size
-//! in the copy. But the kernel silently [discards](super::inode) a reply if anything else has updated the copy since
-//! the request began.
+//! The kernel keeps its own *copy* of a file's attributes, and only a reply of the mount can lower the size in the
+//! copy. But the kernel silently [discards](super::inode) a reply if anything else has updated the copy since the
+//! request began. So this could happen:
 //!
-//! `statx` shows whether the kernel has accepted a reply: one flag forces a request and returns the reply, and another
-//! flag returns the copy. So before the program gets its reply, a thread of the mount, the *refresher*, calls `statx`
-//! on the file until the copy equals the reply. That update also makes the kernel discard all earlier replies, which
-//! could otherwise bring the old size back.
+//! 1. Another mount truncates a file from 200 to 100 bytes.
+//! 2. A program here calls `lseek(SEEK_END)`. The kernel requests the attributes, and the mount replies with 100.
+//! 3. Another thread first processes an older reply with 200, so the kernel discards the reply with 100.
+//! 4. `lseek` takes the size from the copy, and returns 200.
+//!
+//! So in step 2 the mount holds the program's reply back, and one of its own threads, the *refresher*, first corrects
+//! the copy. The refresher calls `statx` on the file twice. The first call forces a request to the mount, and returns
+//! the mount's reply to that request. The second call returns the copy. If the two results differ, the kernel has
+//! discarded the refresher's reply, and the refresher tries again. Once the kernel has accepted such a reply, it
+//! discards the replies to all earlier requests, so none of them can bring the size 200 back.
 //!
 //! The refresher opens the file through a descriptor of the program, in `/proc`. It does not use the file's path,
 //! because resolving a path takes the locks of directories, and a thread that waits for a reply may hold those.
@@ -21,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// How often the refresher asks. Each earlier reply that the kernel processes meanwhile can make one try fail.
+/// How often the refresher tries. Each reply that another thread processes meanwhile can make one try fail.
 const TRIES: usize = 8;
 
 /// Identifies a file on this machine.
@@ -42,7 +47,7 @@ pub struct FileDescriptors {
 
 struct RefreshRequest {
     file: FileDescriptors,
-    /// Gets whether the kernel has accepted a reply.
+    /// Gets whether the kernel has accepted a reply to the refresher.
     done: Sender<bool>,
 }
 
@@ -74,7 +79,7 @@ impl Refresher {
     }
 
     /// Have the refresher ask for the attributes of this file. Blocks for `time` at most. Returns whether the kernel
-    /// has accepted a reply.
+    /// has accepted a reply to the refresher.
     pub fn refresh(&self, file: FileDescriptors, time: Duration) -> bool {
         let (done, result) = channel();
         let sent = self.requests.send(RefreshRequest { file, done });
@@ -85,11 +90,12 @@ impl Refresher {
     }
 }
 
-/// The refresher's thread. It first leaves the table of descriptors that the other threads share, and takes an empty
-/// one. So it must not log or wake a task, both of which write to a descriptor.
+/// The refresher's thread. It has none of the process's descriptors, so it must not log or wake a task, both of which
+/// write to a descriptor.
 fn run(started: &Sender<std::io::Result<u32>>, requests: &Receiver<RefreshRequest>) {
-    // When the process is killed, only the close of the FUSE device ends the requests that wait for a reply. If this
-    // thread shared that descriptor while it waits for a reply itself, the device would never be closed.
+    // The mount may be killed while this thread waits in `statx` for the mount's reply. Only the close of the FUSE
+    // device then ends that wait, but the device stays open while any thread has its descriptor. So this thread leaves
+    // the table of descriptors that the other threads share, and takes an empty one.
     // SAFETY: this closes descriptors only in a new table of this thread, and the thread uses none of them.
     let result = unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
     let tid = rustix::thread::gettid().as_raw_pid() as u32;
@@ -112,7 +118,7 @@ fn open_any(file: &FileDescriptors) -> Option<OwnedFd> {
     file.descriptors.iter().filter_map(open).find(|opened| id_of(opened, Path::new("")) == Some(file.id))
 }
 
-/// Returns whether the kernel has accepted a reply within [`TRIES`].
+/// Returns whether the kernel has accepted a reply to the refresher within [`TRIES`].
 fn ask_until_accepted(file: &OwnedFd) -> bool {
     for _ in 0..TRIES {
         let Some(is_accepted) = ask_and_compare(file) else { return false };
@@ -123,8 +129,10 @@ fn ask_until_accepted(file: &OwnedFd) -> bool {
     false
 }
 
-/// Force a request, and return whether the kernel's copy then equals the reply. `None`: `statx` has failed.
+/// Force a request, and return whether the kernel's copy then equals the reply to it. `None`: `statx` has failed.
 fn ask_and_compare(file: &OwnedFd) -> Option<bool> {
+    // After a refresh, the mount assumes that the copy has all attributes of the reply on which the kernel bases
+    // decisions. So compare the permissions and the link count too, and not only the size.
     let decisive = |stat: Statx| (stat.stx_size, stat.stx_mode, stat.stx_uid, stat.stx_gid, stat.stx_nlink);
     let replied = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC)?;
     let copy = statx(file, Path::new(""), AtFlags::STATX_DONT_SYNC)?;

@@ -8,10 +8,16 @@
 //! Each inode that the kernel knows also takes memory of this process. So above a limit, all inodes are pruned.
 //!
 //! A prune does not drop a directory in which the kernel still has a cached name, even of a file that does not exist.
-//! So the names in a removed directory are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that
-//! notification can block: it waits for the lock of the directory, whose holder may be waiting for a reply of this
-//! process. If this process is killed then, both hang permanently. That risk is small for a removed directory, which
-//! hardly any process uses. It is too large for using the notification in place of a prune on older kernels.
+//! So the mount records the names that the kernel looks up in each directory. Before it prunes a removed directory, it
+//! drops those names with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that notification has a risk:
+//!
+//! 1. A program holds the kernel's lock of the directory, and waits for a reply of the mount.
+//! 2. The thread that sends the notification waits in the kernel for that lock, where no signal can interrupt it.
+//! 3. The mount is killed before it has replied. Now only the close of the FUSE device can end the program's request,
+//!    but the waiting thread keeps the device open. The program and the thread hang for ever.
+//!
+//! Hardly any program uses a removed directory, so the mount accepts the risk for those. Other directories may be
+//! busy. So on kernels before 6.18, the mount does not use that notification as a substitute for prunes.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;
@@ -26,8 +32,8 @@ const PRUNE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Which inodes the kernel is asked to forget.
 enum Prune {
-    /// The orphans, or *nameless* inodes, about which the cluster has asked.
-    Nameless(Vec<Ino>),
+    /// The orphans about which the cluster has asked.
+    Orphans(Vec<Ino>),
     /// All, because the kernel knows too many.
     All,
 }
@@ -50,13 +56,13 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
     loop {
         let task = mounted.runtime.block_on(async {
             tokio::select! {
-                nameless = mounted.proxy.nameless() => Some(Prune::Nameless(nameless)),
+                orphans = mounted.proxy.nameless() => Some(Prune::Orphans(orphans)),
                 () = mounted.files.handles().wait_for_excess() => Some(Prune::All),
                 _ = &mut ended => None,
             }
         });
         match task {
-            Some(Prune::Nameless(inodes)) => prune_nameless(mounted, notifier, inodes),
+            Some(Prune::Orphans(orphans)) => prune_orphans(mounted, notifier, orphans),
             Some(Prune::All) => {
                 mounted.kernel.notifier().prune(&mounted.files.handles().known());
                 std::thread::sleep(PRUNE_PAUSE);
@@ -66,9 +72,11 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
     }
 }
 
-fn prune_nameless(mounted: &Mounted, notifier: &fuser::Notifier, nameless: Vec<Ino>) {
-    let unopened = mounted.files.handles().not_open(nameless);
-    // Only the directories among these inodes have recorded names. The kernel may know a directory by several node ids.
+/// Prune the orphans that no process has open. The kernel would keep the open ones anyway.
+fn prune_orphans(mounted: &Mounted, notifier: &fuser::Notifier, orphans: Vec<Ino>) {
+    let unopened = mounted.files.handles().not_open(orphans);
+    // First drop the names in each orphan that is a directory; for any other orphan, `take_names` returns nothing. The
+    // kernel may know one directory under several FUSE node ids, and caches names under each id.
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {
             for node in mounted.kernel.directory_nodes().ids(*directory) {

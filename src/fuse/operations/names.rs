@@ -40,7 +40,8 @@ pub enum Removal {
 /// An inode that a reply returns to the kernel.
 pub struct Entry {
     pub attributes: Attributes,
-    /// The query that these attributes answer. `None`: the kernel may not cache the attributes.
+    /// The query that these attributes answer, from which the reply derives how long the kernel may cache them. `None`:
+    /// the kernel may not cache the attributes.
     pub query: Option<Query>,
     /// Counts the kernel's reference to the inode, which keeps the cluster from deleting an orphan.
     pub lookup: LookupGuard,
@@ -57,8 +58,8 @@ pub struct Opened {
     pub open: OpenGuard,
     /// The thread that has opened it.
     pub tid: u32,
-    /// The kernel has checked the open against the last known permissions, [during an outage](super::waiting). So the
-    /// mount must check them again before a listing.
+    /// The cluster was [unreachable](super::waiting), so the kernel may have permitted this open of a directory by
+    /// outdated permissions. The mount must check the current ones before it lists the directory.
     pub is_unchecked: bool,
 }
 
@@ -96,8 +97,9 @@ impl Call {
     async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
         let name = at.name.clone();
         self.check_lookup(at.parent).await?;
-        // The cluster has no directory `.snapshots`, so the kernel knows it, and all that is in it, by made-up numbers:
-        // aliases. But if a real directory has been created in place of `.snapshots` since, the lookup goes there.
+        // The directory `.snapshots` is made up by the mount, so the kernel knows it, and all that is in it, by made-up
+        // numbers: *aliases*. A program may still have that `.snapshots` open after a real directory of the same name
+        // has been created. Its lookups then go to the real directory.
         let parent = match self.handles().alias(at.parent) {
             None => at.parent,
             Some(alias) => match Box::pin(self.real_directory(alias)).await? {
@@ -106,8 +108,8 @@ impl Call {
             },
         };
 
-        // If the directory is removed later, the mount tells the kernel to drop each name that the kernel has looked up
-        // there. So record the name.
+        // The kernel cannot forget a removed directory while it has names in it, even names that do not exist. Record
+        // the name, so that the mount can have it dropped if the directory is removed (see `forget.rs`).
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
         let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
@@ -124,9 +126,9 @@ impl Call {
         self.note_name_for_locks(found.ino, &at);
         let entry = self.entry(found).await?;
         let may_cache_name = self.after_lookup(at, Some(&found)).await;
-        // The mount must learn when the caller has processed a reply with a cached name. In a process with several
-        // threads, only the caller's next request proves that. So force one, by not letting the kernel cache the
-        // attributes.
+        // The cache time of a name begins only when the caller runs again and processes this reply, and the mount must
+        // learn that moment. If the caller's process has several threads, `/proc` may not show it, and the only sure
+        // sign is the caller's next request. Without cached attributes, the caller must send one to continue its path.
         let may_cache_attributes = !(may_cache_name && self.has_several_threads());
         Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
     }
@@ -191,7 +193,8 @@ impl Call {
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let location = translate::location(parent, name)?;
         let name = location.name.clone();
-        // A file of `O_TMPFILE` may get a name unless it was opened with `O_EXCL`. The kernel has already checked that.
+        // `Link` is for an inode that has a name. A file of `O_TMPFILE` has none, and needs its own command. Such a
+        // file may not be linked if it was opened with `O_EXCL`, but the kernel has already checked that.
         let command = if self.handles().is_nameless(ino) {
             self.mounted.files.drafts().before_link(ino, &location);
             Command::LinkNameless { ino, parent, name }
@@ -201,8 +204,9 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.handles().set_named(ino);
         let entry = self.new_entry(&location, linked).await?;
-        // The kernel never discards the attributes in the reply to a link, even if it has processed newer replies
-        // meanwhile. So replies with newer attributes must wait until the caller has processed this one.
+        // The kernel usually discards a reply's attributes if it has got others since the request began. The reply to a
+        // link is *unconditional*: however late the caller processes it, it overwrites the kernel's attributes. So
+        // replies with newer attributes must wait until the caller has processed this one.
         self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
@@ -260,8 +264,9 @@ impl Call {
                 self.check_remove(to.parent, at_target).await?;
             }
 
-            // Other mounts get inotify events for the close of a written file, and for its rename. If a recent close
-            // were reported after the rename, their watchers would get both events for the new name.
+            // A program often writes a file, closes it, and renames it. The mount reports the close in the background,
+            // for inotify on other mounts. If that report came after the rename, watchers would get two events for the
+            // new name, and might process the file twice.
             self.mounted.files.closes().before_rename(moved.ino).await;
 
             // The cluster compares the target with what was seen there: an inode, or a free name. `NoReplace` needs no
@@ -425,8 +430,9 @@ impl Call {
         match (options.mode, freshness) {
             (RenameMode::NoReplace, _) => Ok(None),
             (RenameMode::Exchange, _) => self.find(to, freshness).await.map(Some),
-            // `RENAME_WHITEOUT` with `RENAME_NOREPLACE` has no mode of its own, so the first try expects a free name.
-            // If the name exists, the command is refused as `Raced`, and the second try fails with `EEXIST` below.
+            // Here `no_replace` means `RENAME_WHITEOUT` with `RENAME_NOREPLACE`, which no `RenameMode` expresses. So
+            // the first try (`Nearest`) expects a free name. If the name exists, the cluster refuses the command as
+            // `Raced`, and the second try fails with `EEXIST` in the last arm.
             (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => Ok(None),
             (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => Ok(self.find_nearest(to).await),
             (RenameMode::Replace | RenameMode::Whiteout, _) => match self.find(to, freshness).await {

@@ -76,13 +76,14 @@ impl Call {
             return Err(Errno::ENOENT);
         }
         let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
-        // An entry with a query lets the kernel cache the attributes, which never change in a snapshot. For an alias,
-        // the reply does not look for the query's answer, so it does not matter whether the query was run above.
+        // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` permits that by having a
+        // query. For an alias the cache time is fixed, so any query will do, even one that was not run above.
         Ok(Entry { query: Some(query), ..entry })
     }
 
-    /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. The kernel
-    /// has checked only the live directories above it. In the snapshot, these may have stricter permissions.
+    /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. For the path
+    /// `home/docs/.snapshots/monday`, the kernel has checked only the live `home`. If `home` was private on Monday, the
+    /// snapshot must not reveal what `home/docs` contained then.
     ///
     /// A parent is *closed* if the caller may not search it. A parent that is closed in the snapshot does not count if
     /// the live parent is closed too: the caller has evidently got past that parent, through a bind mount.
@@ -162,7 +163,7 @@ impl Call {
                     attributes: for_kernel(alias, snapshot.directory),
                 };
                 let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
-                // A listing leaves out the entries whose cookies are `end` or higher. `u64::MAX` leaves out none.
+                // `end` is an upper limit for the cookies of the entries that a listing shows. This listing needs none.
                 Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
             }
             Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
@@ -204,8 +205,8 @@ impl Call {
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
-        // The kernel believes that the request changes the alias. So it will not update the names that it has cached in
-        // the real directory, and those names must expire first.
+        // After a request has changed a name, the kernel updates its cached names in the directory that the request
+        // has named: here the alias. Its cached names in the real directory would become wrong, so let them expire.
         self.before_hidden_change(real).await;
         Ok(real)
     }
@@ -241,8 +242,8 @@ impl Call {
         self.check_access(&parent_attributes, WRITE | EXECUTE).await?;
 
         let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(parent_attributes);
-        // With `snapshots=all`, the alias has the write bits of its parent. The umask keeps the real directory from
-        // becoming writable for everybody, unless the parent has a default ACL, which replaces the umask.
+        // With `snapshots=all`, `mode` has the write bits of the parent, and so may let everybody write. The umask
+        // removes that bit. (If the parent has a default ACL, that ACL applies instead of the umask.)
         let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 };
         let real: Attributes = match self.submit(make).await {
             Err(Errno::EEXIST) => return Ok(()),

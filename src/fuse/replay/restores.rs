@@ -4,15 +4,22 @@
 //! A restore builds the new tree in a *hidden directory*, such as `d/.keelfs-restore-…`. Its parent `d` is the
 //! *target*. The restore then publishes the tree in one of two ways:
 //!
-//! * It renames one entry out of the hidden directory. Watchers get that as a creation, because a watcher of a whole
-//!   tree lists a directory that was created, but not one that was renamed.
+//! * It renames one entry out of the hidden directory.
 //! * It *exchanges* all entries of the hidden directory with those of the target. The cluster reports that as a
 //!   `Rescan` event of the target. The hidden directory now has the old entries.
 //!
-//! Finally the restore removes the hidden directory, with all that is left in it.
+//! Finally the restore removes the hidden directory, with all that is left in it. The events are translated as follows:
 //!
-//! The events of building the tree are left out. They would be of no use: the tree has moved before a watcher could add
-//! a watch to all that is in it.
+//! | step of the restore | translation |
+//! |---|---|
+//! | building the tree | no creations or writes: the tree moves before a watcher could add watches to all of it |
+//! | the rename of an entry | a creation of that entry |
+//! | the exchange | the `Rescan` event, unchanged |
+//! | removing the old entries, after an exchange | their removal from the target |
+//! | removing the hidden directory, after an exchange | that removal, and a creation for each entry of the target |
+//!
+//! The rename becomes a creation for the sake of programs that watch a whole tree. Such a program lists a directory
+//! that was created, and so finds the restored files in it. It does not list a directory that was renamed.
 
 use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
@@ -102,8 +109,8 @@ impl Restores {
                 self.targets.insert(target, Phase::Building);
                 Translation::Nothing
             }
-            // The hidden directory is removed: the restore ends. This event passes unchanged, like the other removals
-            // below. After an exchange, it is followed by the creations of the target's new entries.
+            // The hidden directory is removed: the restore ends. After an exchange, watchers have by now seen all old
+            // entries removed. Only now may they get the creations, because a new entry may have an old entry's name.
             (EventKind::Remove, 0, _) => match self.targets.remove(&target) {
                 Some(Phase::Exchanged { directory }) => Translation::Entries(event, Site { directory, path: target }),
                 Some(Phase::Building) | None => Translation::Event(event),

@@ -5,6 +5,9 @@
 //! thread that has asked runs again. The kernel then *discards* the reply if anything else has updated the copy since
 //! the request began. The mount sees neither the copy nor the discards, so this record holds what the mount can infer.
 //!
+//! The kernel bases its own decisions only on the mode, the owner, the link count and the size: the *decisive*
+//! attributes. A reply can set all of them. A notification can only raise the size.
+//!
 //! This file defines the record. The other files of the [parent module](super) add most of its methods.
 
 use super::replies::{Replies, Unprocessed};
@@ -18,7 +21,8 @@ use std::time::Instant;
 pub struct KernelInode {
     /// The newest attributes that the mount has seen. It never replies with older ones.
     pub newest: Attributes,
-    /// The attributes that the mount expects in the kernel's copy.
+    /// The attributes that the mount expects in the kernel's copy: those of the last reply that it counts as accepted,
+    /// with the size raised by later writes and notifications. This is a best guess; `size` has the bounds of the size.
     pub(super) accepted: DecisiveAttributes,
     /// Another client has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
@@ -28,7 +32,7 @@ pub struct KernelInode {
     pub replies: Replies,
     /// Where lookups have found the inode.
     pub(super) name: NameUse,
-    /// Held while a request sends notifications about the inode, and while one of several hard links is being removed.
+    /// Held while the mount sends notifications about the inode, and while it removes one of several hard links.
     pub lock: Arc<tokio::sync::Mutex<()>>,
     /// The current time, which [`KernelInode::at`] sets.
     pub(super) now: Instant,
@@ -44,13 +48,15 @@ pub struct Size {
     /// The kernel's size is at most this, also after the replies in flight.
     pub(super) upper_bound: u64,
     /// The size in the last *unconditional* reply: one that the kernel never discards, such as the reply to `chmod`.
+    /// While that reply is in flight, it can still put this size into the copy, whatever has happened since.
     pub(super) unconditional: u64,
     /// Set while the [refresher](crate::kernel_cache::refresher), a thread of the mount, requests the attributes in
-    /// order to lower the kernel's size. It gets these attributes as its reply.
+    /// order to lower the kernel's size. The mount replies to the refresher with the attributes in this field.
     pub refreshing: Option<Attributes>,
     /// A notification that raises the size is being sent.
     pub is_extending: bool,
-    /// The number of truncations and allocations that may extend the file, and that await their reply.
+    /// The number of running truncations and allocations that may extend the file. During such a request, the kernel
+    /// discards all other replies.
     pub(super) resizes: u32,
 }
 
@@ -69,20 +75,24 @@ pub struct Pages {
     pub(super) clearing: Unprocessed,
 }
 
-/// Whether the kernel may cache the newest attributes, and so use them without a request. It may do so only if it
-/// certainly has them already: they must be *settled*, or at least *steady* (see [`Steadiness`]).
+/// Whether the kernel may *cache* the attributes: use its copy without a request.
+///
+/// The copy must certainly be current for that, although the kernel may discard any single reply. So the mount sends
+/// the attributes in a reply that nothing disturbs, and then waits for
+/// [`SETTLE_TIME`](crate::kernel_cache::times::SETTLE_TIME), until no older reply is in flight. If no attribute has
+/// changed during that wait, the attributes are *settled*. If only the timestamps have changed, they are *steady*.
+/// Either permits caching.
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Caching {
-    /// When the mount first sent the newest attributes in a reply that the kernel cannot have discarded.
+    /// When the wait for settled attributes began. `None`: no undisturbed reply was sent since an attribute changed.
     pub(super) sent: Option<Instant>,
-    /// The attributes are [settled](KernelInode::settle): the kernel has had the newest ones for a while, and has no
-    /// older ACL.
+    /// The attributes are [settled](KernelInode::settle), and the kernel has no older ACL.
     pub(super) is_settled: bool,
     /// `Some`: the mount has let the kernel cache the attributes, under a lease that ends at this time.
     pub granted: Option<Instant>,
     pub(super) steadiness: Steadiness,
-    /// As `sent`, but for steadiness: a change of the inode's timestamps alone resets `sent`, and not this field.
+    /// When the wait for steady attributes began. `None`: no undisturbed reply was sent since `steadiness` was lowered.
     pub(super) steady_sent: Option<Instant>,
     /// The kernel has asked for the attributes, which proves that it has created its own inode. Until then, a
     /// notification may find no inode, and have no effect.
@@ -190,9 +200,10 @@ impl KernelInode {
         self.note_difference(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
         self.newest = *found;
 
-        // The new attributes must settle anew, and every reply in flight has older ones.
+        // The new attributes must settle anew.
         self.caching.sent = None;
         self.caching.is_settled = false;
+        // All replies that are in flight now were made before these attributes were known.
         self.replies.outdated = self.replies.all;
     }
 
@@ -214,7 +225,7 @@ impl KernelInode {
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = DecisiveAttributes::of(replied);
         self.size.lower_bound = self.accepted.size;
-        // The reply may be older than the newest attributes. If they differ, the kernel's copy is not steady.
+        // `replied` may be older than the newest attributes. The copy then lacks a change, so lower the steadiness.
         self.note_difference(self.accepted, DecisiveAttributes::of(&self.newest));
     }
 }

@@ -17,16 +17,18 @@ impl KernelInode {
         self.pages.version.get_or_insert(self.newest.version);
         self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
-        // Another thread may just have made a hole in the file with `fallocate`, and may still fill these pages with
-        // zeros (see `note_hole`).
-        if self.pages.clearing.until(caller).is_some() {
+        // If another thread has made a hole and may not have processed its reply yet, that thread may overwrite the
+        // pages of this read with zeros (see `note_hole`).
+        let may_be_zeroed = self.pages.clearing.until(caller).is_some();
+        if may_be_zeroed {
             self.mark_pages_outdated();
         }
     }
 
-    /// Record that this thread is about to get the reply to a request that has made a hole. When it processes the
-    /// reply, it fills the hole's range of the cached pages with zeros, even if they have newer data by then. So until
-    /// then, no page counts as current.
+    /// Record that this thread is about to get the reply to an `fallocate` that has made a hole. When the thread next
+    /// runs, it fills the hole's range of the cached pages with zeros, even if newer data was read into them meanwhile.
+    /// The mount cannot see when that happens. So the present pages count as outdated, and so do the pages that other
+    /// threads read within [`CLEAR_TIME`].
     pub fn note_hole(&mut self, tid: u32) {
         self.pages.clearing.add(tid, self.now, CLEAR_TIME);
         if self.has_pages() {
@@ -44,7 +46,8 @@ impl KernelInode {
         self.pages.version.is_some()
     }
 
-    /// Whether a thread may be using pages, including pages that were just dropped.
+    /// Whether a thread may be using pages. A thread that has found a page goes on using it even if the page is dropped
+    /// meanwhile, so this stays true for [`LATE_TIME`] after the last read into a page.
     pub(super) fn uses_pages(&self) -> bool {
         self.has_pages() || self.pages.last_read.is_some_and(|read| self.now < read + LATE_TIME)
     }

@@ -5,9 +5,12 @@
 //! for a while. Those of a busy file or directory never settle, because each write or new entry changes the times.
 //!
 //! But the kernel decides nothing by the times. Only the mode, the owner, the link count and the size are *decisive*.
-//! So the kernel may also cache *steady* attributes: its copy certainly has the newest decisive ones. A write, `chmod`
-//! or `chown` of this mount leaves the attributes steady, because the kernel applies that change to its copy before the
-//! call returns.
+//! So the kernel may also cache *steady* attributes: its copy certainly has the newest decisive ones.
+//!
+//! A change of a decisive attribute *lowers* the [`Steadiness`], because the kernel may discard the reply that brings
+//! the new value. [`KernelInode::settle`] restores the steadiness after a wait in which no decisive attribute has
+//! changed. A write, `chmod` or `chown` of this mount needs no such wait, because the kernel itself applies that change
+//! to its copy before the call returns.
 
 use super::known::{DecisiveAttributes, KernelInode, Permissions, Steadiness};
 use super::replies::Caller;
@@ -17,8 +20,9 @@ impl KernelInode {
     /// Whether the kernel may cache the `replied` attributes although they have not settled. The caller of this method
     /// must also check that the inode has no ACL.
     ///
-    /// When the mount later ends that caching, the kernel discards the replies that it has not processed yet. With
-    /// steady attributes that is harmless, because those replies bring nothing decisive.
+    /// The mount later ends the caching with a notification, a FUSE message that needs no request. Any notification
+    /// makes the kernel discard the replies that it has not processed yet. With steady attributes that is harmless:
+    /// those replies bring nothing decisive that the copy lacks.
     pub fn is_steady(&self, replied: &Attributes, caller: Caller) -> bool {
         // The kernel must have created its inode, or the notification that ends the caching could have no effect.
         // And no *unconditional* reply may be unprocessed: the kernel never discards such a reply, as to `chmod`, so
@@ -26,12 +30,12 @@ impl KernelInode {
         let kernel_is_current = self.caching.is_created
             && self.caching.steadiness == Steadiness::Steady
             && !self.awaits_unconditional(caller);
-        // With a cached ACL, steady attributes prove too little: none of them shows whether the ACL is current. With
-        // cached pages, the mount must know which threads may be reading the pages when the file changes. It learns
-        // that from their requests for the attributes.
+        // A cached ACL may be outdated although all decisive attributes are current. And when a file with cached pages
+        // changes, the mount must wait for the threads that may be reading the pages. It learns of those threads only
+        // from their requests for the attributes, which caching would prevent.
         let has_acl_or_pages = self.may_have_acl() || self.uses_pages();
-        // Only the next request for a moved directory's attributes tells the mount that the kernel has followed the
-        // move.
+        // After a directory has moved, the kernel must move it in its own cache too, which can fail. The mount learns
+        // of the success only from the kernel's next request for the directory's attributes.
         let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
         *replied == self.newest && kernel_is_current && !has_acl_or_pages && !is_moving
     }
@@ -54,8 +58,10 @@ impl KernelInode {
 
     /// Adjust the steadiness to a write of this mount, after which the kernel itself raises its size to `end`.
     ///
-    /// If `end` lies beyond the newest size, the kernel's size becomes too large. If `end` is the newest size, and the
-    /// kernel lacked only that size ([`Steadiness::Grown`]), the attributes are steady again.
+    /// The newest attributes usually include the write already, and its growth has lowered the steadiness to
+    /// [`Steadiness::Grown`]. If `end` is the newest size, the kernel now catches up, so the attributes are steady
+    /// again. But `end` can also lie beyond the newest size: for an append, the kernel computes `end` from the size in
+    /// its copy, and another mount may have truncated the file. The kernel's size is then too large.
     pub fn adjust_steadiness_to_write(&mut self, end: u64) {
         let size = DecisiveAttributes::of(&self.newest).size;
         if end > size {

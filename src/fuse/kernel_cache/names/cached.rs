@@ -1,13 +1,23 @@
 //! Tracks the names that the kernel has cached, and waits until they have expired.
 //!
-//! The mount cannot safely make the kernel drop a cached name. So when another client changes such a name, the mount
-//! confirms the change only after the name has expired. Meanwhile the name is *in doubt*, and the mount delays the
-//! threads that resolve a path through it.
+//! A cached name can only expire: the notification that would drop it locks the directory, and so could deadlock. When
+//! another client changes such a name, the change completes only after this mount has confirmed that it has heard of
+//! the change. The mount delays that confirmation until the name has expired.
 //!
-//! A [*grant*](super::grants) records that a reply has let the kernel cache a name. The cache time begins only when the
-//! thread processes that reply, which the kernel does not report. So this file looks for a proof: the thread sends its
-//! next request, or [`/proc` shows](crate::callers::threads) that it has slept or run in user mode since. From then on,
-//! the grant expires by the kernel's clock.
+//! Meanwhile the name is *in doubt*. Before the kernel uses a cached name, it needs the attributes of the parent, to
+//! check the permissions. For a name in doubt, the mount makes the kernel request those attributes, and
+//! [delays its reply](crate::operations::paths) until the name has proved right, or has expired.
+//!
+//! A [*grant*](super::grants) records that the reply to a lookup has let the kernel cache a name. To know when the
+//! grant expires, the mount must know when the cache time has begun:
+//!
+//! 1. A thread looks up the name, and sleeps until the mount replies.
+//! 2. The reply wakes the thread. When the thread gets a processor, which may be much later, it *processes* the reply:
+//!    it stores the name in the kernel's cache. The cache time begins now, but the kernel does not report that.
+//! 3. The mount finds a *proof* that step 2 is over. Either the thread sends its next request, or
+//!    [`/proc` shows](crate::callers::threads) that it has slept again or run in user mode. (If a thread could sleep
+//!    within step 2, its lookup gets no grant.)
+//! 4. The mount counts the grant's time from the proof, so the grant never ends before the name has expired.
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
 use super::policy::Policy;
@@ -28,6 +38,7 @@ use tokio::time::{sleep, timeout};
 const NAME_TIME_MAX: Duration = Duration::from_millis(40);
 /// How often the mount looks for threads that have processed their reply without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause between two checks while something waits for grants.
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// The [`Policy`] stops caching names if changes wait for them too often. It is not told of waits shorter than this,
 /// which cost about as much as the change itself.
@@ -68,13 +79,14 @@ impl CachedNames {
     /// are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // A change waits for `STALLED_THREAD_TIME` at most, and the name should expire within that time. So subtract
-        // three delays. The kernel counts in ticks, and a name is still valid during the tick in which its time ends
-        // (`fuse_dentry_revalidate`). The mount's coarse clock may show the end one more tick later. And the mount
-        // looks at that clock only after each `POLL_PAUSE`.
+        // A change waits for a name for `STALLED_THREAD_TIME` at most. Beyond the cache time, that wait must cover:
+        // * one tick, because the kernel still uses a name in the tick in which its time ends
+        //   (`fuse_dentry_revalidate`);
+        // * another tick, by which the coarse clock in `lock_and_expire` may lag behind the exact time;
+        // * one `POLL_PAUSE`, until the mount next looks at that clock.
         let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
         let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
-        // The time in replies is half a tick less, because the kernel rounds up to whole ticks.
+        // The kernel rounds the time in a reply up to whole ticks, so half a tick less yields exactly `ticks`.
         let time = (tick * ticks).checked_sub(tick / 2)?;
         // The kernel really uses a name for this long, including the tick in which its time ends.
         let lifetime = tick * (ticks + 1);
@@ -104,8 +116,9 @@ impl CachedNames {
         state.grants.add(name, requester)
     }
 
-    /// End these grants when the caller has processed the reply to its change of their names. If `/proc` does not show
-    /// the caller, the grants last until they expire.
+    /// The caller has created, removed or renamed the names of these grants through this mount. The kernel updates its
+    /// cached names itself when the caller processes the reply, so end the grants at the proof of that. If `/proc` does
+    /// not show the caller, the grants last until they expire.
     pub fn end_with_reply(&self, ids: Vec<GrantId>, caller: Caller) {
         if let Some(requester) = requester(caller) {
             self.grants().end_with_reply(ids, requester);
@@ -121,23 +134,26 @@ impl CachedNames {
         Sending { names: self.clone(), caller }
     }
 
-    /// These inodes and names are about to change, so put the cached names among them in doubt. `None`: anything may
-    /// change, so all names are in doubt.
+    /// Called for every change, whichever client makes it, with the inodes and names that are about to change. Puts the
+    /// cached names among them in doubt. `None`: anything may change, so all names are in doubt.
     pub fn doubt(&self, objects: Option<&[Object]>) {
         let mut grants = self.grants();
         let ids = grants_of_names(&grants, objects);
         grants.doubt(&ids);
     }
 
-    /// Record that another client changes these inodes and names, or anything if `objects` is `None`.
-    /// [`CachedNames::wait_for_touched`] will then wait for the cached names among them.
+    /// Called after [`CachedNames::doubt`], with the same `objects`, if the change may be another client's. The kernel
+    /// does not see such a change, which has two consequences:
     ///
-    /// The cached name of a changing inode is put in doubt too, because only a new lookup would bring the kernel the
-    /// inode's new owner or ACL. Returns the parents of such names. The kernel must drop their cached attributes, so
-    /// that it asks the mount before it uses the names.
+    /// * The change must wait for the cached names among the `objects`, in [`CachedNames::wait_for_touched`].
+    /// * If an inode changes, the name that leads to it is put in doubt too. With a cached name the kernel sends no
+    ///   lookup, and only a lookup would bring it the inode's new owner or ACL.
+    ///
+    /// Returns the parents of the names of the second kind. The kernel must be made to drop the attributes of these
+    /// directories, so that it requests them before it uses one of the names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
-        // The proxy waits for the names of one report before it makes the next report, so the list can be replaced.
+        // This overwrites no pending grants: the proxy awaits `wait_for_touched` before it calls this method again.
         *awaited = grants_of_names(grants, objects);
         // If anything may change, `doubt` has put all names in doubt already, and the policy has nothing to learn.
         let Some(objects) = objects else { return Vec::new() };
@@ -188,15 +204,15 @@ impl CachedNames {
         // For each request, the counters of its thread when this wait first looked. `None`: the thread was asleep then.
         let mut first_seen = HashMap::new();
         while !ids.is_empty() {
-            // The cache time of a name begins when its thread has processed the reply. Two checks can show that.
+            // These threads have been sent their reply, which has woken them. So a thread that was asleep at the first
+            // look has already given its proof. Any other thread gives it by sleeping or running in user mode.
             let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
             for requester in unprocessed {
                 let Requester { thread, arrived } = requester;
-                // The first check: the thread was asleep when this wait first saw it, or has slept or run in user mode
-                // since. The second check compares with the thread's counters at its request. It accepts mere run time
-                // too, but only after `LATE_TIME`.
                 let awake = first_seen.entry((thread.tid, arrived)).or_insert_with(|| Awake::of(thread.tid));
                 let has_given_proof = awake.as_ref().is_none_or(|awake| !awake.may_be_stalled());
+                // A thread that only computes may never give a proof. So from `LATE_TIME` after its request,
+                // `has_processed_reply` also accepts that the thread has had enough run time.
                 if has_given_proof || thread.has_processed_reply(LATE_TIME) {
                     self.grants().note_processed(requester, now());
                 }
@@ -232,8 +248,8 @@ impl CachedNames {
         }
     }
 
-    /// Lock the state, and remove the names that have expired. The kernel expires names by ticks, which can be late.
-    /// Only the coarse clock follows those ticks.
+    /// Lock the state, and remove the grants that have expired. The kernel expires names by counting the ticks of its
+    /// timer, and a tick can come late. So this reads the coarse clock, which advances only with those ticks.
     fn lock_and_expire(&self) -> MutexGuard<'_, NamesState> {
         let mut state = self.state.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
@@ -255,7 +271,7 @@ fn requester(caller: Caller) -> Option<Requester> {
     Some(Requester { thread: Progress::of(caller.tid)?, arrived: caller.arrived })
 }
 
-/// The exact time, at which a cache time is taken to begin. The coarse clock lags behind it, and decides the expiry.
+/// The exact time, from which a grant's time is counted. The coarse clock lags, and would make the grant end too early.
 fn now() -> Duration {
     read_clock(ClockId::Monotonic)
 }
