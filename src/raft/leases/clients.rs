@@ -57,8 +57,8 @@ struct ClientLease {
     /// The client was asked to drop what entries up to here touch.
     sent: u64,
     until: Instant,
-    /// The client's session, and the first request from which on the client drops by itself what its commands touch.
-    /// `None`: the client has not named its session.
+    /// Which commands count as the client's own: those of this session, from this sequence number on. `None`: the
+    /// client has not named its session.
     first_own: Option<RequestId>,
 }
 
@@ -118,7 +118,8 @@ impl Clients {
         self.leases.values().map(|lease| lease.until).max()
     }
 
-    /// The index up to which all clients with a lease have confirmed the entries. `None`: they have confirmed all.
+    /// The index up to which all clients with a lease have confirmed the entries. `None`: no pending entry waits for a
+    /// confirmation, so the clients do not limit what this node has heard.
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
         let first_unconfirmed = leases.filter_map(|lease| pending_after(&self.pending, lease.dropped).next());
@@ -144,8 +145,9 @@ impl Clients {
 
     /// Give the client a lease, or extend the one that it has. Returns what the client must drop.
     ///
-    /// `received` is the last entry that this node has received. A new client is told to drop everything. It needs to
-    /// hear only of later entries, because it is allowed to cache only answers that no received entry outdates.
+    /// `received` is the last entry that this node has received. A client without a lease is told to drop everything.
+    /// After that, the node lets it cache an answer only if no received entry outdates the answer. So the entries up to
+    /// `received` cannot concern its cache, and count as confirmed.
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
@@ -155,8 +157,8 @@ impl Clients {
         lease.until = lease.until.max(until);
         // The response covers all pending entries. If there are none, it covers what the client has confirmed already.
         lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
-        // The client's own commands are left out. After its own write, the client has dropped only the written range,
-        // and naming the inode here would make it drop the whole file.
+        // The client's own commands are left out. For its own write, a client drops only the written range. But a
+        // response can name only the whole inode, which would make the client drop all cached contents of the file.
         let of_others = pending_after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
         Invalidation { through: lease.sent, objects: objects_of(of_others) }
     }

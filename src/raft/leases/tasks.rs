@@ -6,8 +6,13 @@
 //! * On the leader, [`Leases::send_announcements`] tells the followers with a lease at once which entries are
 //!   announced, because reads on those followers wait for the entries.
 //!
+//! A follower has *heard* an entry when neither the follower nor its clients give answers that the entry outdates.
+//!
 //! To save messages, the follower's response to an append can *carry* a report ([`Leases::carried_report`]). So after
-//! new entries, the follower waits briefly for such a response before it sends a separate request.
+//! new entries, the follower waits for such a response until the time `report_by`, and only then sends a separate
+//! request. A report is *delivered*, and is not repeated, once it was carried or the leader has answered it.
+//!
+//! Both tasks keep their data in the *table* ([`LeaseTable`]), which arriving entries and readers change too.
 
 use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LeaseTable, Leases, NodeLease};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
@@ -116,9 +121,9 @@ impl Leases {
             }
             table.lease = None;
             let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
-            // The leader identifies a lease by `run`. If this request is delayed, it must not end the next lease of
-            // this node. So the next lease gets another `run`. The leader only tells runs apart, so the size of the
-            // step has no meaning to it.
+            // The leader identifies a lease by the node and its `run`. If this request is delayed, it could arrive
+            // after this node has got its next lease, and end that one. So from now on, this node uses another `run`,
+            // as if it had restarted. The leader only tells runs apart, so the size of the step has no meaning to it.
             table.run = table.run.wrapping_add(1 << 32);
             return NextReport::Send(leader, request);
         }
@@ -130,9 +135,9 @@ impl Leases {
             _ => 0,
         };
 
-        // A request is due when the lease needs a renewal. If there are new entries to report, it is due earlier: when
-        // the wait for a response that could carry the report ends. In all three times, `None` means "at once", and
-        // `min` prefers it to any other time.
+        // A request is due when the lease needs a renewal. New entries must also be reported by `report_by`. A time of
+        // `None` means "at once", and `min` prefers it to any other time: `renewal` is `None` without a lease from this
+        // leader, and `report_by` is `None` if no response to an append is expected that could carry the report.
         let lease_of_leader = table.lease.filter(|lease| lease.term == leader.term);
         let renewal = lease_of_leader.map(|lease| lease.since + LEASE_RENEW_AFTER);
         let has_new_entries = heard > table.delivered;
@@ -150,7 +155,7 @@ impl Leases {
     pub fn carried_report(&self) -> Option<LeaseRequest> {
         let mut table = self.table.lock();
         let now = Instant::now();
-        // This is the response that the next report was waiting for.
+        // The response to the append is being sent now, so no report needs to wait for it any longer.
         table.report_by = None;
         let term = table.lease?.term;
         if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
@@ -175,8 +180,9 @@ impl Leases {
         // An answer of another term gives no lease, because the leader has then ignored the report in the request.
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
-            // A new lease lets this node answer only when it has applied the entry `answer.first`. An extension without
-            // a gap keeps the earlier `first`, because the leader has waited for this node's reports all along.
+            // While this node had no lease, the leader announced entries without waiting for its reports. So under a
+            // new lease, this node serves reads only after applying `answer.first`, the end of the leader's log. If the
+            // former lease is still valid, there was no such gap, and the `first` of the former lease stays.
             let held = self.valid_lease(&table, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
             table.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
@@ -203,8 +209,9 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// Build a report that is about to be sent. The leader may then show the entries up to `heard` at any moment. So
-    /// `reported` is raised, which makes reads on this node wait for those entries.
+    /// Build a report that is about to be sent. The leader may then announce the entries up to `heard` at any moment,
+    /// and other nodes may serve their effects. So `reported` is raised now: a read on this node waits for the reported
+    /// entries that touch its answer.
     fn prepare_report(&mut self, term: u64, heard: u64) -> LeaseRequest {
         self.reported = self.reported.max(heard);
         LeaseRequest { run: self.run, term, heard, ends: false }

@@ -6,8 +6,8 @@
 //! leaves Raft and ends. If the hashes differ and no majority agrees, the operator is informed and all nodes continue,
 //! because two of five nodes that agree may both be wrong.
 //!
-//! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So a
-//! busy cluster applies more than that number of entries between two comparisons.
+//! Cost: each comparison sends one small message to each voter. A comparison is due after [`COMPARE_ENTRIES`] entries,
+//! but even a busy node makes at most one in [`LOOK_EVERY`].
 
 use crate::base::errors::ReplicaFailure;
 use crate::base::pauses::until_next;

@@ -12,9 +12,9 @@
 //!                                 │ install: openraft truncates the log; the file is renamed; the state is replaced
 //! ```
 //!
-//! This order is safe against crashes. Until the rename, the disk contains the old log and the old Raft snapshot, a
-//! file that the next start removes, and some bodies without references, which are freed later. After the rename, every
-//! fetched body is durable.
+//! A crash at any step is safe. Before the rename, the node restarts from its old Raft snapshot. That start removes the
+//! staged file, and the fetched bodies are freed later, because nothing refers to them. After the rename, the node
+//! restarts from the new Raft snapshot, whose bodies are durable already.
 //!
 //! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees its
 //! [dead bodies](super::dead_bodies), to which no file refers in the leader's state, and the next transfer gets
@@ -23,10 +23,13 @@
 //! The bodies of entries that this node has applied are never fetched, even if they are missing and the Raft snapshot
 //! refers to them. Otherwise the cluster could deadlock:
 //!
-//! 1. This node frees a body, because the leader says that it is dead.
-//! 2. After a power failure, the leader restarts with an older state, in which a file still refers to the body.
+//! 1. Entry 90 deletes a file whose body this node has. This node is too full to catch up, learns from the leader that
+//!    the body is dead, and frees it.
+//! 2. The power fails before the leader has recorded durably that entry 90 is committed. The leader restarts with a
+//!    state before entry 90, and sends a Raft snapshot in which the file still exists.
 //! 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness. So the install fails.
-//! 4. The leader finds the body dead again only when it commits entries, and its majority may need this node.
+//! 4. The leader would call the body dead again after applying entry 90. But first it must commit an entry, and its
+//!    majority may need this node, which still waits for the body.
 //!
 //! If such a body is missing because of damage, reads and the scrub repair it, as they do without a transfer.
 //!
@@ -96,8 +99,9 @@ impl Installer {
         from: NodeId,
         begin: SnapshotBegin,
     ) -> io::Result<Progress> {
-        // If this node knows a higher vote, the sender no longer leads. `Installed` ends the transfer in that case too,
-        // and the vote in it makes the sender step down.
+        // In openraft, a *vote* names a term and its leader. If this node knows a higher vote, the sender no longer
+        // leads. Nothing is installed then, but the response is still `Installed`: it ends the transfer, and the higher
+        // vote in it makes the sender step down.
         let own_vote = parts.metrics.now().vote;
         if own_vote > Vote::from(begin.vote) {
             return Ok(Progress::Installed { vote: own_vote.into() });
@@ -181,7 +185,8 @@ fn given_up() -> io::Error {
 /// Become a follower of the leader with this vote, by passing a heartbeat to openraft. Returns this node's vote
 /// afterwards: the leader's, or a higher one.
 ///
-/// The leader takes the response to a Raft snapshot as that of its follower, even if nothing was installed.
+/// After the response `Installed`, the leader assumes that this node follows it. An install by openraft ensures that,
+/// so this function is needed where the install is skipped.
 async fn follow(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     let heartbeat = AppendRequest { vote: leader, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match raft.append_entries(heartbeat).await.map_err(io_error)? {
@@ -215,26 +220,28 @@ async fn install(
     // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
     let first_unapplied = LogIndex(parts.published.applied().0 + 1);
-    // The log may have bodies of entries that are not applied here, also of entries that a leader appends meanwhile.
-    // Such an entry may be uncommitted, and be truncated with its body. So these bodies are fetched all the same:
-    // fetched bodies survive a truncation.
+    // An entry that is not applied here may be uncommitted, and the install may truncate it with its body. That also
+    // holds for entries that a leader appends meanwhile. So at these indexes, a body is fetched even if the log has an
+    // entry with a body. A fetched body is stored apart from any entry, and survives a truncation.
     let maybe_uncommitted = first_unapplied.0..u64::MAX;
     // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
         parts.retention.hear(state.applied());
     }
     let report_remaining = |bytes| copying.note(bytes);
-    // Fetch the bodies from `first_unapplied` on. `dead` are those that a peer has reported as dead: their files were
-    // deleted or overwritten after the Raft snapshot, so these bodies may stay missing.
-    let mut dead =
+    // A peer does not send a body whose file was deleted or overwritten after the Raft snapshot, but reports it as
+    // dead. This node does not need such a body: it applies that later change before it serves linearizable reads.
+    let reported_dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // The missing bodies of applied entries were not fetched. They count as dead, so that they do not fail the install.
+    // The install must succeed without the bodies that were reported as dead, and without the missing bodies of applied
+    // entries. The first comment of this file says why the latter are not fetched.
+    let mut may_lack = reported_dead;
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {
         // Only applied entries matter here. These are committed, so each body that the log has is the right one.
         let missing = all_missing(&log, &state, first_needed, ALL_COMMITTED);
-        dead.extend(missing.take_while(|index| *index < first_unapplied.0));
+        may_lack.extend(missing.take_while(|index| *index < first_unapplied.0));
     });
 
     // The log estimates the size of a Raft snapshot from its last one, which may be much smaller. The new file is about
@@ -247,9 +254,9 @@ async fn install(
     // The closure goes on writing even if this task is cancelled. So it owns the lock `space`, and the next transfer
     // waits for it.
     let staged = blocking(move || {
-        snapshot::check_bodies(&log, &state, first_needed, &dead)?;
+        snapshot::check_bodies(&log, &state, first_needed, &may_lack)?;
         let staged = snapshot::stage(&log, &begin.meta, &state)?;
-        Ok(Received { state, dead, staged, space })
+        Ok(Received { state, dead: may_lack, staged, space })
     });
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(staged.await?)) };
     let installed = raft.install_full_snapshot(begin.vote.into(), snapshot).await;

@@ -127,7 +127,8 @@ impl Replica {
             let Some(kept) = self.late_bodies.take(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
         }
-        // A new cluster gets the newest format before its first session.
+        // The *format* of the state decides which features the cluster may use. A new cluster gets the newest format
+        // before its first session, so that even the first client can use all features.
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
             // A failure can be ignored: either this request fails as well, or a background task raises the format
             // later.
@@ -170,8 +171,10 @@ impl Replica {
         self.queue(leader, proposal, permit).await
     }
 
-    /// Check that the disks have space for a command. Returns the refusal if they have none, and an error if the client
-    /// should look for another leader.
+    /// Check that the disks have space for a command. Returns the final refusal if the cluster is full.
+    ///
+    /// If the lack of space may be only this leader's, the result is the error `NotLeader`, although this node still
+    /// leads. That error makes the client look for a leader, and try again.
     fn check_space(&self, command: &Command) -> Result<Option<Refusal>, TryError> {
         let disks = &self.parts.disks;
         if command.grows() {
@@ -179,20 +182,19 @@ impl Replica {
                 Decision::Propose => {}
                 Decision::Refuse => return Ok(Some(Refusal::NoSpace)),
                 Decision::Transfer => {
-                    // A majority has space, but this leader has none. A background task then transfers leadership, and
-                    // the client looks for the next leader. If no node has taken over for some time, the cluster is
-                    // full.
-                    let may_still_succeed = disks.begin_transfer();
-                    if may_still_succeed {
+                    // A majority has space, but this leader has none. A background task then transfers leadership. If
+                    // no node has taken over for some time, the cluster counts as full.
+                    let may_get_new_leader = disks.begin_transfer();
+                    if may_get_new_leader {
                         return Err(TryError::NotLeader { leader: None });
                     }
                     return Ok(Some(Refusal::NoSpace));
                 }
             }
         }
-        // Commands that add nothing, such as an unlock, may use the disk's reserve. But once that is exhausted too,
-        // what remains is kept for votes. The result is then an error, not a final refusal, so that the client tries
-        // again. It is served as soon as there is space, or by another leader.
+        // Commands that add nothing, such as an unlock, may use the *reserve*, the space that the log has set aside for
+        // a full disk. But the last bytes of the reserve are kept for votes. When only those are left, the client must
+        // try again until this disk has space, or another node leads.
         if disks.is_exhausted(self.in_flight()) {
             // Hand over if another voter has space. The client gets the same error whether that succeeds or not.
             let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
@@ -232,15 +234,20 @@ impl Replica {
 
     /// If the cluster is idle and `client_time` is too old, propose a tick, so that the request is found to be late.
     ///
-    /// The check for lateness compares `client_time` with the cluster time of the state, which is the only time that
-    /// clients learn. In an idle cluster that time stands still, so an old request would look recent. The tick brings
-    /// the time of the state up to date.
+    /// Clients learn only the cluster time of the state, so the check for lateness compares `client_time` with that
+    /// time. But only entries advance it. In an idle cluster, this could happen:
+    ///
+    /// 1. The last entry has the time 100 s, and a client sends a request with the `client_time` 100 s.
+    /// 2. The network delays the request for a minute. The time of the state is still 100 s.
+    /// 3. The request looks recent, and is executed a minute late.
+    ///
+    /// The leader's own clock has run on, and stamps the tick with 160 s. After the tick, the request is late.
     async fn tick_if_late(&self, leader: LeaderId, client_time: ClusterTime) -> Result<(), TryError> {
         self.begin_time(leader).await?;
         let applied = self.state().cluster_time();
         let now = self.clock.peek(leader.term, applied, Instant::now());
-        // While a session or a file can expire soon, the log gets an entry every `TICK_INTERVAL`. So a state whose time
-        // is more than two intervals old belongs to an idle cluster.
+        // While a session or a file can expire soon, the log gets an entry every `TICK_INTERVAL`, and the time of the
+        // state is recent enough. If that time is more than two intervals old, the cluster is idle.
         let is_idle = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
         let is_too_old = client_time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0;
         if is_idle && is_too_old {
@@ -254,13 +261,15 @@ impl Replica {
         Ok(())
     }
 
-    /// If the request takes a snapshot of the tree, fill in the leader's verdict on whether memory and disks have room.
+    /// If the request takes a snapshot of the tree, add the leader's *verdict* to its command: whether memory and disks
+    /// have room for the snapshot, and which older snapshots must be deleted for it.
     fn with_verdict(&self, mut request: Request) -> Request {
         let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };
-        // If delegations block the snapshot, the node recalls them and proposes the request again. The mounts that held
-        // the delegations pause until that second proposal. Computing a verdict can take long, so the second proposal
-        // reuses the verdict of the first.
+        // A snapshot needs a moment in which no mount has a delegation for write-behind. If delegations block the
+        // snapshot, the node recalls them and proposes the same request again. The mounts that held the delegations
+        // pause until that second proposal. Computing a verdict can take long and would prolong their pause, so the
+        // second proposal reuses the verdict of the first.
         let last = self.last_verdict.lock().clone();
         match last {
             Some(last) if last.session == session && last.sequence == sequence => *command = last.command,
@@ -279,8 +288,8 @@ impl Replica {
             && self.hears_leader(SILENT_AFTER)
     }
 
-    /// Like [`Replica::are_disks_full`], but only if more space on the witnesses would not help. Only then does it help
-    /// to delete old data.
+    /// Like [`Replica::are_disks_full`], but as if all witnesses had space. This tells whether deleting old data would
+    /// help: witnesses keep only recent bodies, so such a deletion makes room on the data nodes.
     pub fn are_data_nodes_full(&self) -> bool {
         self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
             && self.hears_leader(SILENT_AFTER)

@@ -1,9 +1,12 @@
 //! The cluster time at which a leader's term begins.
 //!
-//! Only leaders advance the cluster time, and usually a new leader continues from the last stamp that it has applied.
-//! But after a power failure of all nodes, that stamp may be hours old, and files would expire hours late. So unless
-//! the leader has seen the stamp a moment ago, it first asks the voters what the cluster time would be by now. Each
-//! voter computes that from its own wall clock ([`crate::members::downtime`]).
+//! The cluster time advances only when a leader stamps an entry with it. Usually a new leader continues from the time
+//! of the last stamp that it has applied. But if all nodes have had no power for an hour, that time is an hour old, and
+//! files would expire an hour late.
+//!
+//! Only wall clocks run during such a *downtime*, and one wrong clock must not expire files early. So the leader asks
+//! each voter what the cluster time would be by now ([`crate::members::downtime`]), and continues from the latest time
+//! that a majority confirms. If the leader has seen a stamp a moment ago, there was no downtime, and it does not ask.
 
 use super::Replica;
 use crate::base::types::LeaderId;
@@ -76,7 +79,9 @@ impl Replica {
     /// The latest cluster time that a majority of the voters confirms. For example, three voters that report 10, 20 and
     /// 30 confirm 20. `None`: too few voters know the time.
     ///
-    /// `term` is the term of the last stamp. Only a voter that has seen a stamp of that term knows the time.
+    /// `term` is the term of the last stamp. A voter computes the time from the newest stamp that it has recorded, and
+    /// only if that stamp is of `term`. The cluster time may have stood still between two terms, so a stamp of an
+    /// earlier term could give a time that is too far ahead.
     async fn time_of_majority(&self, term: u64) -> Option<ClusterTime> {
         let Parts { own, peers, downtime, .. } = &*self.parts;
         let voters = self.parts.voters();

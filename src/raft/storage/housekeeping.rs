@@ -16,10 +16,12 @@
 //! When writes pause, all of this happens once more. Otherwise the data that they have replaced would stay until the
 //! next writes. While space is *short*, which means that the disk is full or nearly full, each step is due sooner.
 //!
-//! openraft's own policies for snapshots and purges are off. If an entry were purged before it is applied, openraft
-//! would panic (its issue 2116). In 0.10.2 that cannot happen: a snapshot covers only applied entries, a triggered
-//! purge never passes the snapshot and waits for it (`Condition::Snapshot`), and the replies for purged entries are
-//! dropped first. The entries that step 2 keeps are a further margin.
+//! Only this task triggers snapshots and purges; openraft's own policies for them are off.
+//!
+//! openraft panics if an entry is purged before it is applied (its issue 2116). In 0.10.2, the purges of this task
+//! cannot cause that. A snapshot covers only applied entries, and a triggered purge never passes the snapshot, and
+//! waits until the snapshot exists (`Condition::Snapshot`). Before a purge, openraft also drops any pending replies to
+//! the proposers of the purged entries. The entries that step 2 keeps are a further margin.
 
 use super::machine::Raft;
 use super::schedule::Schedule;
@@ -42,8 +44,8 @@ use std::time::{Duration, Instant};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Many small entries take long to replay, so a snapshot is also due after so many entries.
 const SNAPSHOT_AFTER_ENTRIES: u64 = 100_000;
-/// Replaying an entry costs about as much as writing so many inodes to a snapshot. So a large state needs more entries
-/// than [`SNAPSHOT_AFTER_ENTRIES`] before a snapshot saves time.
+/// Replaying an entry costs about as much as writing so many inodes to a snapshot. A snapshot should not cost more than
+/// the replay that it avoids, so with 8 million inodes, it is due only after a million entries.
 const INODES_PER_ENTRY: u64 = 8;
 /// Between two snapshots, the log grows by at least so many times the space that a snapshot needs.
 const LOG_PER_SNAPSHOT: u64 = 6;
@@ -176,8 +178,8 @@ impl Housekeeping {
     /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because
     /// reclaiming takes long, and the disk may become full meanwhile.
     ///
-    /// Only refilling uses the pool of blocking threads. The frequent check opens no file and runs on this thread,
-    /// because it would otherwise keep the idle threads of that pool alive.
+    /// A thread of tokio's pool for blocking work ends when it has been idle for a while, and frequent checks in that
+    /// pool would prevent that. So only refilling uses the pool. The check opens no file, and runs on this thread.
     async fn keep_reserve(&self) {
         let mut appended = self.parts.appended.subscribe();
         loop {
@@ -268,14 +270,16 @@ impl Housekeeping {
             disks.forget_leadership();
             return;
         }
+
+        // A leader tries to hand over only for a limited time, an *attempt*. If no node takes over, it pauses before
+        // the next attempt. An attempt begins in one of two ways:
+        // * This function finds the disk full. `begin_transfer` then returns `true`, except during the pause.
+        // * A proposal has found the disk full, and `is_transferring` reports its attempt. A proposal also counts the
+        //   bytes in flight, so it can find the disk full although this function does not.
         let voters = Voters::of(&metrics.membership_config);
         let bytes_in_flight = 0;
         let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
-        // `begin_transfer` begins an *attempt*, a limited time in which this leader tries to hand over. If no node
-        // takes over in that time, a pause follows before the next attempt. During the pause, the call returns `false`.
         let is_attempt_running = should_transfer && disks.begin_transfer();
-        // This check counts no bytes in flight, but a proposal does. So even if `should_transfer` is false, a proposal
-        // may have found the disk full and begun an attempt, which `is_transferring` then reports.
         if (is_attempt_running || disks.is_transferring())
             && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
         {
@@ -330,9 +334,9 @@ impl Housekeeping {
 
     /// Whether this node leads, its snapshot lacks its current address, and there is space for a new snapshot.
     ///
-    /// A node that receives the leader's snapshot fetches the bodies from the members that the snapshot names. All of
-    /// those may have left the cluster since. So a leader needs a snapshot that names the leader itself, at its current
-    /// address.
+    /// A snapshot contains the membership at its index. A node that receives the leader's snapshot asks only those
+    /// members for the bodies, and all of them may have left the cluster since. So the snapshot of a leader must name
+    /// at least the leader itself, at its current address.
     fn leads_with_stale_snapshot(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let Parts { own, log, published, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
@@ -424,8 +428,8 @@ impl Housekeeping {
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let log = self.parts.log.clone();
         let state = self.parts.published.state();
-        // The list of views is taken after `state`. A view that is missing from the list is then at least as new as
-        // `state`, so it needs no old body that `state` does not need.
+        // The views must be listed after `state` is taken. A backup that begins later is missing from the list, but its
+        // view is at least as new as `state`. A body that is dead in `state` is dead in that view too.
         let views = self.parts.views.states();
         let at = Instant::now();
         let applied = state.applied();

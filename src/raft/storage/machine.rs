@@ -60,8 +60,11 @@ impl Machine {
         machine
     }
 
-    /// Publish the last stamp of a state that comes from a Raft snapshot. The snapshot does not say which entry had
-    /// that stamp. So the stamp gets the index 0, which means unknown, and the term of the snapshot's last entry.
+    /// Publish the last stamp of a state that comes from a Raft snapshot. A new leader needs the term of the last stamp
+    /// to ask the voters how long the cluster was down ([`crate::members::downtime`]).
+    ///
+    /// The Raft snapshot contains the cluster time, but not which entry has set it. So the stamp gets the index 0,
+    /// which means unknown, and the term of the Raft snapshot's last entry.
     fn note_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
             let term = last.leader_id.term;
@@ -167,9 +170,10 @@ impl Machine {
 
     /// Before a peer's Raft snapshot is installed, record durably that all applied entries are committed.
     ///
-    /// The install removes the entries that may contradict the peer's state, with their bodies. The applied entries
-    /// must not be among them, because that state refers to their bodies. But after a power failure, the log might no
-    /// longer know that they are committed.
+    /// The log knows only the entries up to its recorded commit index to be right. When it is purged for a peer's Raft
+    /// snapshot, it may remove all later entries with their bodies ([`Log::purge`]). The recorded index can lag behind
+    /// the applied one, also after a power failure. The log would then remove bodies of applied entries, which the
+    /// peer's state may need, and which the install has not fetched.
     async fn save_applied_as_committed(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
@@ -186,7 +190,7 @@ impl Machine {
         meta: &SnapshotMeta,
         received: Received,
     ) -> io::Result<(State, OwnedMutexGuard<()>)> {
-        let Received { state, dead, staged, space } = received;
+        let Received { state, dead: may_lack, staged, space } = received;
         if meta.last_log_id.map(entry_id) != Some(staged.last()) {
             return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
         }
@@ -195,7 +199,7 @@ impl Machine {
         let log = self.parts.log.clone();
         let first = self.parts.retention.first_needed(&state);
         let placed = blocking(move || {
-            snapshot::check_bodies(&log, &state, first, &dead)?;
+            snapshot::check_bodies(&log, &state, first, &may_lack)?;
             log.place_snapshot(staged).map_err(io_error)?;
             Ok(state)
         });
@@ -244,9 +248,10 @@ impl RaftStateMachine<Types> for Machine {
     /// rename makes the file the newest snapshot, and only then does the state change. So a crash leaves either the old
     /// or the new state.
     ///
-    /// Between the rename and the change of the state, the log purges the entries that the Raft snapshot covers.
-    /// openraft would purge them only later. Some of them may never have been committed, and until the purge, a reader
-    /// of the new state would get their bodies instead of the committed ones.
+    /// Between the rename and the change of the state, the log purges the entries that the Raft snapshot covers,
+    /// although openraft would do so later. For example, this log may still have an entry 42 that was never committed,
+    /// while the new state refers to the body of the committed entry 42, which was fetched. Until the purge, a reader
+    /// of body 42 would get the body of the wrong entry.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let (state, space) = match data {
             // At its start, openraft installs the snapshot on disk if that is newer than the state. No bodies were
@@ -293,11 +298,11 @@ impl RaftStateMachine<Types> for Machine {
 
 /// Keep a state for a moment, and then drop it on another thread.
 ///
-/// A deleted snapshot of the tree may have millions of items of its own, which are freed with the last state that
-/// contains it. This reference outlives those of readers, so that the items are not freed on the thread that sends
-/// heartbeats.
+/// Clones of a state share their memory, and whoever drops the last clone frees it. After a snapshot of the tree was
+/// deleted, the last clone from before the deletion may have to free millions of items. That must not happen on the
+/// thread that sends heartbeats. So `state`, which is such a clone, is kept until running queries have dropped theirs.
 async fn free_later(state: State) -> io::Result<()> {
-    /// A reader that keeps the state for longer frees the items itself. That costs time, and changes no result.
+    /// A query that keeps its clone for longer frees the items itself. That costs time, and changes no result.
     const READERS_TIME: Duration = Duration::from_secs(1);
     tokio::time::sleep(READERS_TIME).await;
     blocking(move || {
@@ -307,10 +312,12 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session that need not be told of this entry's events, or [`NO_SESSION`].
+/// The session whose own kernel has raised the events of this entry already, so that the session need not be told of
+/// them. [`NO_SESSION`]: all sessions must be told.
 ///
-/// When a program changes a file through a mount, the kernel itself notifies the watchers on that mount. A
-/// compare-and-swap is an exception: the kernel sees only that an attribute was set, and not what that has changed.
+/// When a program changes a file through a mount, the kernel itself notifies the programs that watch the file on that
+/// mount. A compare-and-swap is an exception: the kernel sees only that an attribute was set, and not what that has
+/// changed.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;
@@ -353,8 +360,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
             in_background(move || snapshot::write(&log, &meta, &state)).await
         };
         match written {
-            // An error would end the node. So openraft gets the former Raft snapshot, which remains with the entries
-            // after it, or none if that one is damaged. A later try may find space.
+            // Returning an error would end the node, although a later try may find space. So openraft gets the former
+            // Raft snapshot as the result, and the log keeps the entries after it. If the former one is damaged,
+            // openraft is told that there is no Raft snapshot.
             Err(e) if is_full(&e) => {
                 tracing::warn!("no space for a snapshot: {e}");
                 match snapshot::newest(log) {

@@ -32,9 +32,7 @@ pub enum SnapshotData {
 /// A peer's snapshot that is ready to be installed.
 pub struct Received {
     pub state: State,
-    /// The indexes of the bodies that this node may lack although `state` refers to them. Most are dead: their files
-    /// were deleted after the snapshot was made. The others belong to entries that this node has applied, and an
-    /// install never fetches such bodies ([`crate::repair::install`]). The node has all other bodies that it needs.
+    /// The indexes of the bodies that the install may lack although `state` refers to them ([`check_bodies`]).
     pub dead: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
@@ -42,12 +40,18 @@ pub struct Received {
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check that this node has every body from the index `first` on to which the state refers, except for the `dead` ones.
+/// Check that this node has every body from the index `first` on to which the state refers, except for those in
+/// `may_lack`. An install ([`crate::repair::install`]) may lack two kinds of bodies:
+///
+/// * Dead bodies, whose files were deleted or overwritten after the snapshot was made. The node applies those changes
+///   before it serves a linearizable read.
+/// * Bodies of entries that this node has applied, which an install never fetches. Either the node has freed such a
+///   body because it is dead, or the body was lost by damage, which reads and the scrub repair.
 ///
 /// An install checks this after it has fetched the bodies. It checks again after openraft has removed the entries that
 /// contradict the state, because their bodies are removed with them.
-pub fn check_bodies(log: &Log, state: &State, first: LogIndex, dead: &BTreeSet<u64>) -> io::Result<()> {
-    match state.live_bodies(first).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
+pub fn check_bodies(log: &Log, state: &State, first: LogIndex, may_lack: &BTreeSet<u64>) -> io::Result<()> {
+    match state.live_bodies(first).find(|index| !may_lack.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),
         Some(index) => Err(io::Error::other(format!("the body of entry {} was lost during an install", index.0))),
     }
@@ -78,7 +82,8 @@ pub fn encode(item: &Item) -> Result<Bytes, StorageError> {
 /// The metadata of the newest snapshot. Usually it is in memory ([`Log::newest_snapshot`]). Fails if the snapshot does
 /// not cover all purged entries, which means that a newer file is missing.
 pub fn newest(log: &Log) -> io::Result<Option<StoredMeta>> {
-    // The purge point is read first. Otherwise a new snapshot and a purge in between would look like a missing file.
+    // The last purged entry must be read first. In the other order, this could find the snapshot at 100, while another
+    // task writes one at 200 and purges up to 150. The snapshot at 200 would then seem to be missing.
     let purged = log.state().last_purged;
     let newest = log.newest_snapshot().map_err(io_error)?;
     log.check_coverage(purged, newest.as_ref().map(|id| id.last)).map_err(io_error)?;
@@ -144,7 +149,7 @@ pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, Storag
                 break;
             }
         }
-        // Take the item that was only peeked at. If it is an error, return that.
+        // The next item is now in `body`, or it is an error. Either way, remove it from `items`.
         if let Some(Err(error)) = items.next() {
             return Err(io_error(error));
         }

@@ -10,7 +10,8 @@
 //! one of them is down. No other entry could be committed either until the failed node is back. To prevent that, a
 //! member counts as alive only if it has responded since the change was requested.
 //!
-//! Witnesses add a second rule. They free old bodies, so the data nodes must remain a majority of the voters.
+//! Witnesses add a second rule. They vote, but free old bodies. Every majority must contain a node that has those
+//! bodies, so the data nodes must remain a majority of the voters.
 //!
 //! Decision: the membership itself records what each learner is to become, its *target role*, and every leader acts on
 //! that. So `join` need not wait until the new node has caught up, and a change of leaders does not matter. If a leader
@@ -130,7 +131,8 @@ impl MembershipView {
             lacking_bytes,
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
-            // For a witness, `covered_by` is `None`, which is less than every `Some`.
+            // Witnesses may free the bodies up to the index `horizon`. `covered_by` is the index up to which a data
+            // node has all bodies. For a witness, it is `None`, which is less than every `Some`.
             covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
             nodes,
         }
@@ -222,8 +224,8 @@ impl MembershipView {
     /// Check the addition of a witness with this target role. The data nodes must still outnumber the witnesses
     /// afterwards, or the new witness could never become a voter.
     pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
-        // A witness that replaces a witness changes neither number. Only in that case is the default kind a witness.
-        let replaces_witness = self.default_kind(becomes) == NodeKind::Witness;
+        // A witness that replaces a witness changes neither number.
+        let replaces_witness = matches!(becomes, TargetRole::Instead(old) if self.witnesses.contains(&old));
         if replaces_witness {
             return Ok(());
         }
@@ -370,8 +372,8 @@ impl MembershipView {
         let after = self.voters_with(node, instead);
         // Nobody sees the text of these refusals.
         let what = "this";
-        // `must_be_promotable` checks a majority of the voters with the learner added. `after` also lacks the member
-        // that the learner replaces, so its majority is checked too.
+        // `must_be_promotable` checks the present voters plus the learner. But the member that the learner replaces
+        // leaves in the same change, so the voters `after` must have a working majority without that member.
         let is_safe = self.must_be_promotable(node).is_ok()
             && self.must_have_working_majority(&after, what).is_ok()
             && self.must_keep_data(&after, what).is_ok();
@@ -411,10 +413,12 @@ pub type Changes = ChangeMembers<NodeId, Member>;
 
 /// Translate openraft's error about a change of the membership. The main question is whether anything was changed.
 ///
-/// openraft changes the voters in two steps: one entry with both sets of voters, and then one with only the new set. An
-/// error may come from either step. `checked` is the entry of the membership for which the change was checked, and
-/// `now` is the entry of the current membership. If they are equal, nothing was changed. If they differ, the first
-/// step may have been made.
+/// A change of the voters has two steps: one entry with both sets of voters, and then one with only the new set. Each
+/// step names the membership that it expects to replace. An error may come from either step.
+///
+/// `checked` is the entry of the membership for which the change was checked, and which the first step expects. `now`
+/// is the entry of the current membership. If the two are equal, nothing was changed. If they differ, the first step
+/// may have been made.
 pub fn to_member_error(
     error: RaftError<Types, ClientWriteError<Types>>,
     checked: Option<LogId>,
@@ -437,7 +441,7 @@ pub fn to_member_error(
         ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) if now == checked => {
             MemberError::InProgress
         }
-        // The second step failed. The first one was made, and this leader or the next one continues from there.
+        // The error may come from the second step. If so, this leader or the next one will finish the change.
         ClientWriteError::ForwardToLeader(_)
         | ClientWriteError::PreconditionFailed(_)
         | ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) => TryError::Unknown.into(),
