@@ -108,10 +108,7 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            // The expected version 0 means "only if the file does not exist", but a file whose attribute is being set
-            // does exist. The right error is the state machine's `EEXIST`, whereas `check_swap` would say `EBUSY`. So
-            // such a swap goes to the last arm, without the check.
-            Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
+            Command::Replace { ino, expected, .. } => {
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
             }
@@ -134,6 +131,11 @@ impl Call {
     /// expected one proves the loss. A lower version proves nothing: a write that write-behind has queued gets its
     /// version only in the cluster, so the mount may show too low a version after such a write.
     async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
+        // The expected version 0 means "only if the file does not exist", but a file whose attribute is being set does
+        // exist. The state machine refuses that with `EEXIST`. `EBUSY` would tell the program to try again.
+        if expected == LogIndex(0) {
+            return Ok(());
+        }
         let found = self.ask_for_change(ask::attributes(ino)).await?;
         // The kernel protects a running program only against an open for writing, and a swap needs no such open.
         if self.handles().is_running(ino) && !self.is_script(ino).await? {

@@ -41,6 +41,8 @@ fn swaps(cluster: &Cluster) {
     assert!(version(&here).expect("a version") > current);
     assert_eq!(cas(&here, current, "late"), Err(Errno::BUSY));
     assert_eq!(cas(&here, 0, "new"), Err(Errno::EXIST));
+    assert_eq!(xattr::set(&here, "stage", "id 0\nnew"), Ok(()));
+    assert_eq!(xattr::set(&here, "cas-staged", "id 3 0"), Err(Errno::EXIST));
     assert_eq!(cas(&cluster.at(1).join("missing"), 5, "x"), Err(Errno::NOENT));
     for malformed in ["", "x\ny", "-1\ny", "7", "7 ttl=\nx", "7 tll=5\nx", "99999999999999999999\nx"] {
         assert_eq!(xattr::set(&here, "cas", malformed), Err(Errno::INVAL), "{malformed:?}");
