@@ -94,9 +94,10 @@ impl Proxy {
                 Err(Failure::Refused(Refusal::Raced)) if Instant::now() < retry_until => {}
                 outcome => return outcome,
             }
-            // `Raced` means that another client has changed a file since the pieces were staged. The index of a piece
-            // is then below the file's version, and a version must never fall. So stage new spares, whose indexes are
-            // higher, and try again.
+            // `Raced` means that the pieces are too old to supply versions. For example, the entries 50 and 51 have
+            // staged them, and then other clients have given the files the versions 52 and 53. A version must never
+            // fall. So stage a new spare for each version that is needed. The next try can then take all those versions
+            // from the new spares, and uses the older pieces only for their contents.
             newer_spares = self.stage_all(sender, vec![Bytes::new(); versions_needed]).await?;
             transaction.spares = newer_spares.iter().map(InUse::ino).collect();
         }
@@ -118,8 +119,8 @@ impl Proxy {
         let deadline = Instant::now() + timeout;
         loop {
             let reply = match self.submit_within(session, credentials, command.clone(), body.clone(), deadline).await {
-                // No other client can see a piece. So even if the command was executed, nothing visible has changed,
-                // and `NoMajority` is the failure that tells the caller so.
+                // `Unknown` would tell the caller that the transaction may have been executed. But at most a piece was
+                // staged, which no other client can see. `NoMajority` tells the caller that nothing was changed.
                 Err(Failure::Unknown) => return Err(Failure::NoMajority),
                 staged => staged?,
             };

@@ -93,7 +93,9 @@ impl WriteBehindClient {
             self.wait_all_confirmed(deadline).await?;
             return Ok(None);
         }
-        // An earlier unlock whose caller has given up may still be on its way. It must not arrive after this command.
+        // Lock commands must take effect in order. If the caller of an earlier unlock has stopped waiting, that unlock
+        // may still be on its way, and could release the lock that this command takes. So wait until the session's next
+        // request makes the cluster refuse all such abandoned commands.
         if is_about_locks(command) {
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
@@ -202,7 +204,8 @@ impl WriteBehindClient {
             }
         }
 
-        // The front end needs the real version after each write to a mapped file, and only the cluster knows that.
+        // If the kernel caches pages of a file, as for a mapping, the mount tells by the file's version which pages are
+        // current. A queued change has no version yet, so the changes of such a file's content are synchronous.
         let is_mapped = |ino| (self.options.needs_versions)(ino);
         let (mut inodes, names) = match shadow.plan(command) {
             Plan::Never => return Some(NextStep::Synchronous(Reason::Command)),
@@ -223,17 +226,22 @@ impl WriteBehindClient {
             Plan::Lacks { inodes, names } => (inodes, names),
         };
 
-        // The shadow lacks `inodes`, and does not know which inodes have the `names`. Earlier rounds may have looked
-        // these names up, so that a grant could ask for their inodes. If such an inode is borrowed by now and the name
-        // is still unknown, then another client has changed the name before the grant, and the lookup is stale. The
-        // same holds for a lookup that found nothing, once its directory is borrowed. Forget such lookups.
+        // The shadow lacks `inodes`, and does not know which inodes have the `names`. `found` has the lookups of
+        // earlier rounds, whose only purpose is to say what a grant should ask for. Another client can outdate them:
+        //
+        // 1. The lookup of `b` finds inode 7.
+        // 2. The other client gives the name `b` to inode 8.
+        // 3. The grant brings inode 7, which no longer has that name. So `b` is still among the unknown `names`.
+        //
+        // So forget a lookup once its grant has come: the grant of the inode that it found, or of the directory if it
+        // found none. If the shadow still does not know the name, the name is looked up again below.
         let found = &mut preparation.found;
         found.retain(|(at, ino)| {
-            let is_stale = match ino {
+            let is_granted = match ino {
                 Some(ino) => shadow.holds(*ino),
                 None => shadow.holds(at.parent),
             };
-            !is_stale
+            !is_granted
         });
         inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
 
@@ -280,8 +288,8 @@ impl WriteBehindClient {
             cache.invalidate_shadow_answers(Some(used));
         }
 
-        // The front end must know which programs a loss of the queue would affect. A command counts if it outdates
-        // cached answers, or may give a file a new version. Locks and closes do neither.
+        // If the queue is lost, the front end gives errors to the programs whose changes of files were in it. So record
+        // the caller, unless the command changes no file, like a lock or a close.
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {
             // 0 stands for a command for which no thread waits.

@@ -2,8 +2,8 @@
 //!
 //! Normally the leader's clock gives a change its time. But a queued change completes before the leader sees it, so the
 //! client must choose the time. `make` compares the times of files that different mounts have written. If one machine
-//! writes a file and then tells another machine, the other machine's next file must get a later time. So the error of
-//! the estimate must be below the time that a message takes.
+//! writes a file and then tells another machine, the other machine's next file must get a later time. As little as the
+//! travel time of that one message may lie between the two writes, so the error of the estimate must be smaller.
 //!
 //! One reading of the leader's clock in a response is not enough, because it may have been taken at any moment of the
 //! commit, which takes much longer than a message. So each response has two readings, from before and after the commit,
@@ -21,7 +21,8 @@ const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// Two clocks are assumed to drift apart by at most the elapsed time divided by this number: 0.2 ms in each second.
 const DRIFT_PARTS: i128 = 5000;
 /// A response is assumed to travel at most this long, so an estimate from the bounds is at most this far above the
-/// lower bound. That matters after a large or repeated request, whose upper bound is far too high.
+/// lower bound. The upper bound is too high by the time that the request took to reach the leader, and that time can be
+/// long: the request may be large, or may have been sent several times.
 const TRAVEL_NS_MAX: i128 = 1_000_000;
 
 /// Bounds for the leader's clock: at the instant `at`, it was between `earliest` and `latest`, in nanoseconds since

@@ -23,8 +23,9 @@ use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A client borrows only after so many changes in a row that could have been queued. Each of them has taken a round of
-/// replication, and the grant takes one more. So a grant that turns out to be useless is only one of five rounds.
+/// A client borrows only after so many changes in a row that could have been queued. These four changes were
+/// synchronous, and took one round of replication each. So if the grant turns out to be useless, it has only added a
+/// fifth round to four.
 const STREAK: u32 = 4;
 /// The credit that each change earns. So a client with twenty changes a second, or fewer, never becomes busy.
 const CHANGE_CREDIT: Duration = Duration::from_millis(50);
@@ -36,7 +37,7 @@ const SYNC_COST: Duration = Duration::from_millis(70);
 const BUSY_CREDIT: Duration = Duration::from_millis(160);
 /// A client is idle when it has not been busy for this time.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
-/// The highest credit. So a pause of `IDLE_TIME` uses up any credit.
+/// The highest credit. So a gap of `IDLE_TIME` between two changes uses up any credit.
 const CREDIT_MAX: Duration = IDLE_TIME;
 /// The length of an inode's first pause. A pause that begins within `PAUSE_MAX` after the previous one has ended is
 /// twice as long as that one, up to `PAUSE_MAX`.
@@ -168,8 +169,8 @@ impl Policy {
         self.has_changed_since_sync = false;
     }
 
-    /// Note that a call has just waited for the cluster for this time. The program has not paused by its own choice, so
-    /// the wait must not use up credit.
+    /// Note that a call has just waited for the cluster for this time. The program has not chosen that gap between its
+    /// changes, so the wait must not use up credit.
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
         self.bursts.note_waited(time, now);
         let move_forward = |last: Instant| now.min(last + time);
@@ -235,8 +236,9 @@ impl Policy {
         length
     }
 
-    /// Note a recall, and suspend borrowing. `is_above` matters only for [`Cause::Inode`], and says that this inode is
-    /// a directory above the borrowed inodes.
+    /// Note a recall, and suspend borrowing. [`Cause::Inode`] names the inode that the other client needs. `is_above`
+    /// says that this inode is not borrowed itself, but is a directory above borrowed inodes, on whose whole tree the
+    /// other client's command acts. Other causes ignore `is_above`.
     pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
         self.bursts.spoil(now);
         let (length, reason) = match cause {
@@ -277,7 +279,7 @@ impl Policy {
 mod tests {
     use super::*;
 
-    /// Whether a program borrows that repeats so many changes, perhaps a sync, and a pause, on a slow cluster.
+    /// Whether a program borrows that repeats so many changes, perhaps a sync, and a sleep, on a slow cluster.
     fn borrows(changes: u32, syncs: bool, pause_ms: u64) -> bool {
         let round = Duration::from_millis(80);
         let mut policy = Policy::default();

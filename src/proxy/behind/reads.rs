@@ -50,7 +50,8 @@ impl WriteBehindClient {
         Some(answer)
     }
 
-    /// Block invalidations, so that the attributes of this inode can be passed on to the kernel. If the inode is
+    /// For a mount that is about to give the attributes of this inode to the kernel. The guard blocks invalidations,
+    /// because one that overtook the attributes would leave them outdated in the kernel's cache. If the inode is
     /// borrowed, the guard has its attributes from the shadow. `None`: the kernel must not cache the attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         let holder = self.holder.lock();
@@ -110,9 +111,12 @@ impl WriteBehindClient {
     /// A change that is queued after this check is concurrent with the read, and so need not be visible.
     pub fn may_pass_queue(&self, range: FileRange) -> bool {
         let queue = &self.holder.lock().queue;
-        // Two kinds of reads must wait anyway. An empty read overlaps no change, so the test below would miss that even
-        // the creation of its file is still queued. And a read that takes several responses must get them all from one
-        // version, so it would begin again whenever the cluster applies a queued change of the file.
+        // Two kinds of reads must wait even if `alters` finds no change of their bytes:
+        //
+        // * An empty read. It overlaps no change, not even the creation of its file. If that creation is still queued,
+        //   the cluster does not know the file.
+        // * A read that is too long for one response. All its parts must come from one version of the file, so it would
+        //   begin again whenever the cluster applies a queued change of the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
         // The entries of the queue are numbered from 1, and 0 means that there is none.
         let has_queued_changes = queue.last_entry_changing(range.ino) > 0;
@@ -163,19 +167,20 @@ fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
         Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => {
             holder.queue.last_entry_changing(*ino)
         }
-        // For a borrowed inode, the shadow answers all of the following queries. So the inode here is not borrowed, and
-        // has no queued changes. There are two exceptions. A lookup in a borrowed directory can get here, but need not
-        // wait either, because the shadow knows each name that a queued change has created or removed. And a virtual
-        // attribute, which only the cluster computes, waits for all changes (see the last arm).
+        // A lookup in a borrowed directory gets here only if the shadow does not know the name. No queued change has
+        // created or removed such a name.
+        Query::Lookup { .. } => 0,
+        // The shadow answers the queries of the next two arms for every borrowed inode. So the inode here is not
+        // borrowed, and has no queued changes.
         Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
-        Query::Lookup { .. }
-        | Query::Attributes { .. }
+        Query::Attributes { .. }
         | Query::ReadLink { .. }
         | Query::ListXattrs { .. }
         | Query::Seek { .. }
         | Query::EmptyBlock { .. }
         | Query::TestLock { .. } => 0,
-        // Any other answer may depend on any change.
+        // Any other answer may depend on any change. That includes a virtual extended attribute, which only the cluster
+        // computes.
         _ => holder.queue.last_change,
     }
 }

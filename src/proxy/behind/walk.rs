@@ -7,9 +7,9 @@
 //! `top`, which has the subdirectories `a`, `b` and `c`. It lists `a`, removes the files there, and lists `b`. At the
 //! first change in `b`, the client predicts `c` too.
 //!
-//! If a client dies, other clients must wait for what it has borrowed. So a directory is predicted only if the program
-//! has changed most files below one sibling of that directory, and has gone on to another sibling. A program that stays
-//! in its own tree therefore never borrows a neighbouring tree.
+//! If a client dies, other clients must wait for what it has borrowed. So a prediction needs evidence. In the example,
+//! `c` is predicted only because the program has changed most files below `a`, and has then gone on to `b`. A program
+//! that stays inside `a` never borrows `b` or `c`.
 
 use super::policy::IDLE_TIME;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -123,7 +123,8 @@ impl Walk {
     /// Predict what follows a change, which needs the inodes `needed`. `None`: no walk is recognized yet, or the change
     /// is not part of it, because it needs none of the listed files that are still unchanged.
     pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
-        // Predict only below the highest directory in whose finished subdirectories most files were changed.
+        // Find the highest level at which the program has left subdirectories with most of their files changed. Nothing
+        // suggests that the program changes anything above that level, so predict only from there down.
         let top = self.levels.iter().position(|level| level.finished_subtrees.are_mostly_changed())?;
         let levels = &self.levels[top..];
         let needs_listed_file = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));

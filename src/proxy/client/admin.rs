@@ -1,8 +1,8 @@
 //! The requests with which `keelfs status`, `keelfs doctor` and similar tools inspect and administer a cluster.
 //!
-//! A function that takes the address of a node asks only that node, once: a tool that compares the nodes must not get
-//! the answer of another one. The other functions ask the *node in use*, to which the client sends all its requests,
-//! and which the client replaces by another node if it fails.
+//! Most functions ask the *node in use*, to which the client sends all its requests, and which the client replaces by
+//! another node if it fails. But a tool that compares the nodes must not get the answer of another node than it has
+//! asked. So the functions that take a node's `SocketAddr` ask only that node, once.
 
 use super::{Client, Retry, Route, without_unknown};
 use crate::ask::{Within, typed};
@@ -143,8 +143,9 @@ impl Client {
 
     /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
     pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
-        // The check takes long, so it is not repeated once it may have started. It changes nothing, so an unknown
-        // outcome is reported like any other timeout.
+        // The check takes long, so it is not repeated once it may have started. If its response is lost, `call` fails
+        // with `Unknown`, which warns that something may have changed. A check changes nothing, so `without_unknown`
+        // turns that failure into `NoMajority`.
         let called = self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
         Ok(without_unknown(called)?.response)
     }

@@ -36,7 +36,8 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
-        // `holder_session` matters only for reads of delegated inodes, so this task leaves it unset.
+        // With write-behind, a client names its `holder_session` in reads of files. This task reads no files, so it
+        // leaves that session unset.
         let client = Client { inner, holder_session: Arc::default() };
         // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
         // by itself, and is cancelled when the request ends.
@@ -52,7 +53,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
 }
 
 impl Client {
-    /// Start the task that follows the members and notices silent nodes. A client in the process of a node needs none.
+    /// Start the task [`watch`]. A client in the process of a node needs none.
     pub(crate) fn follow_members(&self) {
         if self.inner.local_node.is_none() {
             tokio::spawn(watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));

@@ -2,8 +2,8 @@
 //!
 //! The first address is the preferred one, usually the node on the client's own machine. When that node fails, the
 //! client uses the next address. Some seconds later it returns to the preferred node, but only after that node has
-//! answered a test query. Without the test, a node that hangs with its connections open would cost each request the
-//! time of a try.
+//! answered a test query. The node may hang with its connections open. Without the test, real requests would then go
+//! to that node after each return, and wait there until they time out.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

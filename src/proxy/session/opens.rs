@@ -1,5 +1,8 @@
 //! The inodes in use through this proxy, so that an unlinked file exists as long as a program uses it.
 //!
+//! The front end decides what a *use* is. A mount counts an inode that a program has open, and may also count one that
+//! the kernel merely remembers from a lookup.
+//!
 //! An inode without a name is an *orphan*. The cluster does not know who has it open, and so asks each session. A
 //! report that an orphan is unused here is final, because the last such report frees the file's space. For example, a
 //! program has looked a file up, another mount unlinks the file, and this session reports it as unused. The program's
@@ -18,8 +21,9 @@ const REPORTED_MAX: usize = 65_536;
 pub(crate) struct OpenInodes {
     /// The number of uses of each inode.
     counts: BTreeMap<Ino, u32>,
-    /// The orphans that the cluster has asked about, but that are still in use. The front end fetches them with
-    /// [`OpenInodes::take_used_orphans`], and ends its uses of those that no program has open.
+    /// The orphans that the cluster has asked about, but that are still in use. A mount fetches them with
+    /// [`OpenInodes::take_used_orphans`]. If no program has such an orphan open, the mount asks the kernel to forget
+    /// it, so that the use ends.
     used_orphans: BTreeSet<Ino>,
     /// The orphans that were reported as unused.
     reported: BTreeSet<Ino>,
