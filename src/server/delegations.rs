@@ -13,8 +13,9 @@
 //! node has applied that return, it answers B.
 //!
 //! The same waiting serves a second case. A silent mount gets *courtesy*: its session is extended while nobody needs
-//! its locks. A request for such a lock recalls the courtesy like a delegation. The number of the session then takes
-//! the place of the delegation's index.
+//! its locks. A request for such a lock recalls the courtesy like a delegation, and waits for its end. The field
+//! `delegation` of [`Blocked`] then has the number of the mount's session. That number is the log index of the entry
+//! that opened the session, so it is never the id of a delegation.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -73,9 +74,8 @@ impl Delegations {
 
         if *last_recalled != blocked.delegation && self.awaits_recall(blocked.delegation) {
             self.propose_recall(blocked, deadline).await?;
-            // The recall of a courtesy is not remembered. Its number is that of a session, which needs another recall
-            // when the mount falls silent again. The number of a session is the log index of the entry that opened the
-            // session, so it is never the id of a real delegation.
+            // A delegation needs one recall in its whole life. But a session keeps its number, and needs another recall
+            // whenever its mount falls silent again. So the recall of a courtesy is not remembered.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;
@@ -131,18 +131,18 @@ impl Delegations {
         self.is_stopping.store(true, Relaxed);
         // The cause `Shutdown` came with the format of courtesy. In an older format, `Upgrade` stands in for it.
         let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
-        let mut recalled = Vec::new();
+        let mut already_recalled = Vec::new();
         while Instant::now() < deadline {
             // Wait only for the holders that have renewed their sessions recently. A silent one may never respond.
             let mut delegations = self.replica.state().delegations_heard_within(HOLDER_SILENT_NS);
             if delegations.is_empty() {
                 return;
             }
-            delegations.retain(|delegation| !recalled.contains(delegation));
+            delegations.retain(|delegation| !already_recalled.contains(delegation));
             for delegation in delegations {
                 let proposed = self.propose_recall(Blocked { delegation, cause }, deadline).await;
                 if proposed.is_ok() {
-                    recalled.push(delegation);
+                    already_recalled.push(delegation);
                 }
             }
             // This pause also lets the responses to the holders' last requests go out before the node stops.
@@ -170,8 +170,9 @@ impl Delegations {
         if self.is_stopping.load(Relaxed) {
             for entry in &mut flush.entries {
                 if let QueuedStep::Grant(grant) = &mut entry.step {
-                    // A grant with a lifetime of 0 begins no delegation. Its list of inodes is kept: the holder may be
-                    // repeating a grant that has succeeded already, and the response must then describe these inodes.
+                    // A grant with a lifetime of 0 begins no delegation. Nor would a grant without inodes, but the
+                    // leader needs the list: the holder may be repeating a grant that has succeeded already, and the
+                    // leader's response must then describe the granted inodes.
                     grant.lifetime_ns = 0;
                 }
             }
@@ -187,7 +188,8 @@ impl Delegations {
         mut bodies: Bytes,
     ) -> Tried<Box<DelegationStatus>> {
         let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
-        // The inodes that the last grant among the entries asks for. The response reports on them.
+        // The inodes that the last grant among the entries asks for. The response describes those of them that the
+        // holder has, so the list is copied before it is cut.
         let mut asked = Vec::new();
         let mut requests = Vec::new();
         for mut entry in entries {
@@ -202,9 +204,9 @@ impl Delegations {
             if let Err(refusal) = check_body(&command, &body) {
                 return Ok(Err(refusal));
             }
-            // A mount with a lease gets no invalidations for its own commands, from the sequence number on that it has
-            // named in `NameSession`. The mount needs none for its queued entries either. So these entries get the
-            // highest possible number, which is never below the named one.
+            // A mount drops from its own cache what its commands touch. So it tells its node in `NameSession` to send
+            // no invalidations for the commands of its session from some sequence number on. Queued entries need no
+            // invalidations either. They get the highest sequence number, which that rule always covers.
             let sequence = Sequence(u64::MAX);
             requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
         }
@@ -225,6 +227,7 @@ impl Delegations {
         if !has_space && status.recalled.is_none() {
             status.recalled = Some(Cause::Space);
         }
+        // The holder estimates the leader's clock from this reading, to give times to its queued changes.
         status.answered = Some(wall_clock());
         Ok(Ok(status.into()))
     }

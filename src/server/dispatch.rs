@@ -66,9 +66,10 @@ impl Handler for Dispatch {
         if is_client_protocol(message) { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// Whether this message makes the ledger record the sender's certificate as used. If `keelfs setup` fails, its
-    /// certificate must still count as unused. Such a setup has sent only the three requests below, so they do not
-    /// count. All other messages count, including Raft messages, which do not decode as a `Request`.
+    /// Whether this message makes the ledger record the sender's certificate as used. `keelfs invite --list` shows that
+    /// record, so that the operator can revoke unused certificates, such as one that a failed `keelfs setup` has left.
+    /// Such a setup has sent only the three requests below, so they do not count. All other messages count, including
+    /// Raft messages, which do not decode as a `Request`.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))

@@ -127,8 +127,9 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // Before a node with a lease returns a value, it applies the pending entries that touch the value's
-                // dependencies. With an empty list it waits for none of them, so the recall begins at once.
+                // A node with a lease holds a result back until it has applied the entries that touch the result's
+                // dependencies. The list of blockers never reaches the client, and need not be fresh: after the recall,
+                // the loop below begins again. So it gets no dependencies, and the recall begins at once.
                 return (Err(delegations), Some(Vec::new()));
             }
             let (value, dependencies) = evaluate(state);
@@ -158,7 +159,7 @@ impl Reader {
     /// Keep a linearizable state as a view for a backup, and return its index. `None`: the node has too many views.
     ///
     /// Nothing below `path` may be delegated in that state. Otherwise the view could lack a change that is still in the
-    /// holder's queue, but contain a later change of another client.
+    /// holder's queue, but contain a later change of another client. Programs have never seen such a tree.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
         self.must_be_data_node()?;
         let views = self.replica.views();
@@ -234,8 +235,9 @@ impl Reader {
     pub(crate) async fn read(&self, range: FileRange, options: ReadOptions) -> Tried<(LeasedHead, Bytes)> {
         self.must_be_data_node()?;
 
-        // First get a fresh state. An empty range is enough for that: it has the same version and dependencies as the
-        // real range, and no extents to list.
+        // First get a fresh state, and only then list the extents of the range, which may be slow: `with_state` may run
+        // its functions several times. They ask about an empty range of the file instead, which has the same version,
+        // blockers and dependencies as the real range.
         let empty = content_query(FileRange { length: 0, ..range });
         let blockers = |state: &State| state.blockers(&empty, options.holder);
         let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));

@@ -230,8 +230,8 @@ impl Server {
         body: Bytes,
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
-        // A node may propose two commands that no client may: the recall of a delegation, and the report of its own
-        // start.
+        // `may_be_proposed` has the rules for clients. A node is exempt from them for two commands: the recall of a
+        // delegation, and the report of its own start.
         let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
         let is_allowed_for_node = is_recall || is_own_start(from, &request);
         let outcome = match may_be_proposed(&request, &body, client_time) {
@@ -248,8 +248,8 @@ impl Server {
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
         let tried = self.submit(submit.request, body, client_time, deadline(submit.wait_ms)).await;
-        // `uncertain` would mean that this node has made an earlier try with an unknown outcome. But after such a try,
-        // this node makes no further one: only the client does.
+        // `uncertain` warns the client that an earlier try of the command may have been executed. This node never has
+        // to warn: when a try has an unknown outcome, `submit` returns that error, and makes no further try.
         let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
         (respond::<Submit>(executed), self.time_as_body())
     }
@@ -372,12 +372,13 @@ impl Server {
         (respond::<GetOrphans>(Ok(orphans)), body)
     }
 
-    /// Whether an idle mount may renew its session seldom, because the session holds nothing: no lock, delegation or
-    /// deleted file. Only a node whose state is up to date may say yes. A state that is older than `client_time` may
-    /// lack the mount's last commands.
+    /// Whether an idle mount may renew its session seldom, because the session holds nothing: no lock, no delegation,
+    /// and no orphan that the mount may have open. Only a node whose state is up to date may say yes. A state that is
+    /// older than `client_time` may lack the mount's last commands.
     fn may_idle(&self, MayRest { session, heard: client_time }: MayRest) -> Response {
         let state = self.inner.replica.state();
-        // A node that is cut off would not learn that the session has come to hold a deleted file.
+        // When another client deletes a file, this session holds the orphan until the mount reports it as unused. A
+        // node that is cut off would not learn of that deletion.
         let is_connected = self.inner.replica.hears_leader(LEADERLESS_TIME);
         let is_up_to_date = is_connected && state.cluster_time() >= client_time;
         respond::<MayRest>(Ok(is_up_to_date && state.may_idle(session)))
@@ -510,8 +511,10 @@ impl Server {
         // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
         // lease learns of commits at once.
         let applied_index = |state: &Arc<State>| {
-            // A state that has reached `after` is new enough. An empty list of dependencies lets a node with a lease
-            // answer from such a state at once. With unknown dependencies, the node gets a read index first.
+            // A state that has reached `after` is new enough, because the watcher waits for the later entries anyway.
+            // The dependencies tell `with_state` whether to accept the state. With an empty list, no entry can outdate
+            // the value, so a node with a lease answers at once. With unknown dependencies, the node first asks the
+            // leader for a read index, and waits until it has applied that index.
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
             (state.applied(), dependencies)
@@ -567,9 +570,9 @@ impl Server {
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
         let is_too_new = || request.command.format() > replica.state().format();
-        // The command may only seem too new, because this node has not yet applied the entry that sets the cluster's
-        // format. A new cluster sets its format before it opens its first session. So wait for the entry that opened
-        // the client's session, whose index is the number of the session, and test the format again below.
+        // The command may only seem too new, because this node lags. For example, a new cluster sets its format in one
+        // entry, and opens the client's session in a later one, and this node has applied neither. So wait for the
+        // entry that opened the session, whose index is the number of the session, and test the format again below.
         if is_too_new() {
             let session_entry = fs::LogIndex(request.session.0);
             let is_applied = replica.wait_applied(session_entry, self.shorten_if_lagging(deadline)).await;
