@@ -12,7 +12,8 @@ use keelfs_protocol::Failure;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-/// The entries in one page of a mount's listing. A cached page serves only a query with the same `limit`.
+/// The `limit` with which a mount asks for a page of a listing. All parts of a mount must use this one value, because
+/// the cache finds a page only by the exact query.
 pub const PAGE_ENTRIES: u32 = 256;
 
 /// A query whose answer is a `T`.

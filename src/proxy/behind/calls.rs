@@ -53,8 +53,8 @@ pub(crate) struct WriteBehindClient {
     pub(super) holder: Mutex<Holder>,
     /// Tells the programs apart after a loss. If it is not set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
-    /// A shadow executes commands on copies of the borrowed inodes, and tells which inodes it lacks for a command. This
-    /// one has no inodes, and gives that information while there is no delegation.
+    /// A *shadow* has copies of the borrowed inodes. A call asks the shadow which inodes it lacks for a command, and
+    /// then borrows those. While there is no delegation, and so no shadow, the call asks this one, which has no inodes.
     pub(super) empty_shadow: Shadow,
     /// Ends the pause of the sender, for example because a call waits for it.
     pub(super) wake_sender: Notify,
@@ -103,8 +103,8 @@ impl WriteBehindClient {
         }
     }
 
-    /// Record that a call has waited for the cluster since this time. Only busy clients borrow inodes, and such a wait
-    /// must not make the client look idle.
+    /// Record that a call has waited for the cluster since this time. The [policy](super::policy) borrows inodes only
+    /// if changes follow each other quickly, and would otherwise mistake this wait for a pause of the program.
     pub fn note_waited(&self, since: Instant) {
         self.holder.lock().policy.note_waited(since.elapsed(), Instant::now());
     }

@@ -53,15 +53,17 @@ impl WriteBehindClient {
                 "up to {changes} changes are lost, the last ones that programs have made, because {why}; restart those \
                  programs, and repeat their work. `keelfs status` names the files"
             );
-            // The attributes of all borrowed inodes came from the shadow, and may now go back to older values.
+            // The front end has got the attributes of all borrowed inodes from the shadow. Tell it to accept the
+            // cluster's attributes of these inodes from now on, even if those are older.
             let borrowed = holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
             if let Some(programs) = self.programs.get() {
                 programs.note_lost(&changed, &borrowed);
             }
         }
 
-        // The cache need no longer wait for the unsent changes. The front end must drop all that it has cached, because
-        // answers of the shadow may show the lost changes.
+        // The cache gives no answers about what a queued change touches. End that for the unsent changes; the sender
+        // does the same for the requests in flight. The front end must drop all that it has cached, because answers of
+        // the shadow may show the lost changes.
         let touched = holder.clear();
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(touched);

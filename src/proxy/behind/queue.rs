@@ -5,8 +5,9 @@
 //! or more entries, a [`Batch`].
 //!
 //! For example, a program creates a file, writes to it twice, and then writes to a second file. The first three changes
-//! share an entry, and the two writes even become one if they are adjacent. The last write begins a new entry: a
-//! written file gets the index of the log entry as its version, and no two files may have the same version.
+//! share an entry, and the two writes even become one if they are adjacent. The last write begins a new entry, because
+//! an entry may write only one file. A written file gets the index of the log entry as its version, and a version must
+//! identify one content: a compare-and-swap relies on that, even if files were renamed.
 //!
 //! Invariants:
 //!
@@ -65,7 +66,7 @@ pub struct Queue {
     rate: usize,
 }
 
-/// The file that may get a new version from a change, and the bytes that the change may alter.
+/// The bytes of a file that a change may alter. Only a change that may give the file a new version has such a record.
 pub struct AlteredBytes {
     file: Ino,
     bytes: Range<u64>,
@@ -188,7 +189,8 @@ impl Queue {
         self.unsent.push_back((Queued { number: self.last, step }, Payload::default()));
     }
 
-    /// Append a change to the last entry, or to a new entry if the last one cannot take it.
+    /// Append a change to the last entry, or to a new entry if the last one cannot take it. `altered` is `None` if the
+    /// change gives no file a new version.
     pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<AlteredBytes>, touched: Vec<Touch>) {
         let file = altered.as_ref().map(|altered| altered.file);
         let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());

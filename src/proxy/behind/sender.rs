@@ -14,9 +14,9 @@
 //! lost. The cluster refuses 3 and 4, because their entries have overtaken earlier ones. The sender then repeats 2, 3
 //! and 4, one after the other.
 //!
-//! The sender never waits for a command that bypasses the queue. Such a command may need an inode of another holder,
-//! and so wait for that holder's return. If two holders did that to each other, and each sender waited for its command,
-//! neither return would ever be sent.
+//! Not every command is queued. A *synchronous* command is sent by its caller, who waits for the cluster. The sender
+//! never waits for such a command, not even before the return. Otherwise two holders could deadlock: each has sent a
+//! synchronous command that needs an inode of the other, and so waits for a return that waits for the other's command.
 
 use super::calls::WriteBehindClient;
 use super::holder::SendTime;
@@ -112,7 +112,7 @@ impl WriteBehindClient {
 
         // Until all nodes are upgraded, the cluster refuses grants. But an entry cannot be taken back once it is in the
         // queue. So before this proxy's first grant, an empty request tests whether the cluster supports delegations.
-        // `holder_session` is 0 until that test has succeeded.
+        // `holder_session` is the last session that this function has returned, and so is 0 before the first grant.
         let is_first_grant = self.shared.client.holder_session() == SessionId(0);
         if is_first_grant {
             let tested = self.ask_about_delegation(&session).await;
@@ -120,12 +120,13 @@ impl WriteBehindClient {
                 if failure == Failure::Refused(Refusal::Unsupported) {
                     self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
                 }
-                // Act as after a recall: for a while, commands ask for no grant, and bypass the queue.
+                // Act as after a recall: for a while, commands ask for no grant, and are synchronous.
                 self.holder.lock().recall(Cause::Upgrade, Instant::now());
                 return None;
             }
         }
 
+        // From now on, the client's reads name this session, so that they do not recall the client's own delegation.
         self.shared.client.holder_session.store(session.id.0, SeqCst);
         Some(session)
     }
@@ -156,9 +157,10 @@ impl WriteBehindClient {
 
     /// Make the front end, such as a mount's kernel, drop what the shadow has answered.
     ///
-    /// The front end drops such an answer only when its inode is reported as changed. After the return, another client
-    /// can change the inode, for example by an unlink, which lowers the link count. But the invalidation for an unlink
-    /// lists only the name, and not the inode. The front end would then keep using the shadow's outdated answer.
+    /// An answer of a node depends on an inode and on its name, and is dropped if either is invalidated. An answer of
+    /// the shadow depends only on the inode, which suffices as long as only this client can change the inode. After the
+    /// return, another client may unlink the file. That lowers the link count, but invalidates only the name, so the
+    /// front end would keep the shadow's outdated link count.
     fn invalidate_before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         if let Some(cache) = self.shared.cache.get() {
@@ -169,8 +171,9 @@ impl WriteBehindClient {
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
     async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // A status describes the delegation after all entries that have arrived, even those of later requests. The
-        // status for a grant or the return must show the effect of exactly that request, so nothing is sent behind it.
+        // Further requests may follow only a request that consists of changes. A status describes the delegation after
+        // all entries that have arrived, even those of later requests. But the client fills its shadow from the status
+        // for a grant, and drops the shadow on the status for the return, so those must not show later requests.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         // `tries` has one future for each request of `in_flight`, in the same order.
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
@@ -254,8 +257,8 @@ impl WriteBehindClient {
 
     /// Repeat a request until it has a final answer. The tries get more and more time.
     ///
-    /// This also ends streaming for the current delegation. After each lost request, the cluster refuses the requests
-    /// behind it, and those cost the disks as much as if they had been executed.
+    /// This also ends streaming for the current delegation, because a lost request wastes the requests behind it. The
+    /// cluster refuses those only when it applies them, and by then the nodes have written their data to the log.
     async fn repeat(&self, request: &PendingFlush) -> FlushResult {
         if let Some(delegation) = &mut self.holder.lock().delegation {
             delegation.may_stream = false;
@@ -283,7 +286,7 @@ impl WriteBehindClient {
         let body = request.body.clone();
         async move {
             let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
-            // A session that is in use must not be renewed as seldom as an idle one.
+            // An idle mount renews its session less often. Record that this session is not idle.
             self.shared.is_active.store(true, Relaxed);
             match flushed {
                 Ok(status) => Some(Ok(status)),

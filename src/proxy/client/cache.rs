@@ -6,7 +6,8 @@
 //! response is cached, but never used, because the invalidation is later than the request.
 //!
 //! An invalidation only records [when objects were touched](super::changes), and does not search the cache. An outdated
-//! answer is recognized when it is next looked up, or is evicted when its memory is needed.
+//! answer is recognized when it is next looked up, or is evicted when its memory is needed. The times of requests and
+//! touches come from a *logical clock*, a counter that rises with each invalidation.
 //!
 //! The node sends no invalidations for the client's *own changes*, the commands that the client has sent itself. So
 //! what such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
@@ -96,7 +97,7 @@ pub(super) enum Key {
 
 /// A cached value, with what decides whether it is still valid.
 pub(super) struct Cached {
-    /// When the value was requested. The time is a value of the counter in [`Changes`].
+    /// When the value was requested, by the logical clock.
     pub(super) requested_at: u64,
     pub(super) dependencies: Arc<[Object]>,
     pub(super) value: Value,
@@ -144,7 +145,7 @@ pub(super) struct Weight;
 pub(crate) struct CacheFill {
     /// The node of the lease, to which the request must go.
     pub(crate) node: SocketAddr,
-    /// When the request began. The time is a value of the counter in [`Changes`].
+    /// When the request began, by the logical clock.
     pub(super) requested_at: u64,
 }
 
@@ -192,9 +193,10 @@ impl OwnChange<'_> {
     /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
     pub(crate) fn settle(mut self) {
         if !self.touches.is_empty() {
-            // Tell the front end a second time. Since the change began, the front end may have got new answers about
-            // these objects from the shadow, and those answers lack the change. The lease is locked for writing in
-            // order to wait for each `CacheGuard`, under which such an answer may be on its way to the kernel.
+            // `begin_change` has told the front end already, and the cache has given no answers about these objects
+            // since. But the shadow may have answered meanwhile, without the effect of this command, which was sent
+            // directly to the cluster. So tell the front end again. Locking the lease for writing waits for each
+            // `CacheGuard`, under which such an answer may be on its way to the kernel.
             self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
         self.is_settled = true;
@@ -233,8 +235,8 @@ impl CacheGuard<'_> {
         let time = lease_left.checked_sub(KERNEL_MARGIN)?;
 
         if let Some((current, usable_time)) = borrowed {
-            // Only this client can change a borrowed inode, and it names the inode to the front end at each change, and
-            // before it gives the inode back. So the inode is the only dependency.
+            // Only this client can change a borrowed inode. The front end gets an invalidation of the inode itself at
+            // each change, and before the client gives the inode back. So the inode is the only dependency.
             let dependencies = Arc::new([Object::Inode(current.ino)]);
             return (current == attributes).then(|| Validity { time: time.min(*usable_time), dependencies });
         }
@@ -367,8 +369,8 @@ impl Cache {
         }
     }
 
-    /// Call `on_drop`. The front end takes a list of objects to mean that it has missed no other change. That is true
-    /// only while the lease lasts, so otherwise it is told to drop everything.
+    /// Call `on_drop`. A list of objects promises the front end that the lease still lasts, and so that nothing else
+    /// has changed. Without a lease, the changes of other clients go unreported, so this passes `None`: everything.
     fn report_objects(&self, lease: &Lease, objects: Option<&[Object]>) {
         let objects = if lease.is_valid(&self.awake) { objects } else { None };
         (self.on_drop)(objects);

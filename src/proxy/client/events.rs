@@ -1,8 +1,11 @@
 //! How a client gets events, the changes by path that `keelfs watch` prints.
 //!
-//! The client sends one request after the other, and each waits at a node until there are events. A node keeps only the
-//! latest events, and responds with a [`Gap`] if it lacks the wanted ones. Another node may still have them, so the
-//! client asks all nodes before it passes `Gap::Gone` on to its caller.
+//! The client sends one request after the other. Each asks for the events after some log entry, and waits at a node
+//! until there are any. A node that cannot answer responds with a [`Gap`]:
+//!
+//! * `Gap::Future`: the log does not have that entry yet.
+//! * `Gap::Gone`: the node keeps only the latest events, and has dropped the wanted ones. Another node may still have
+//!   them, so the client asks all nodes before it passes this gap on to its caller.
 
 use super::{Client, Route};
 use bytes::Bytes;
@@ -33,7 +36,7 @@ impl Client {
         loop {
             let answer = self.ask(request, deadline.min(Instant::now() + POLL_TIME)).await;
             match answer {
-                // `NoMajority` is how a request times out. Only `POLL_TIME` is over, so send the next request.
+                // `ask` reports any timeout as `NoMajority`. The caller's deadline has not passed, so ask again.
                 Err(Failure::NoMajority) if Instant::now() < deadline => {}
                 Ok(Err(Gap::Gone { .. })) | Err(Failure::Refused(Refusal::Unsupported)) => {
                     return self.events_of_any(request, answer).await;
@@ -45,8 +48,8 @@ impl Client {
 
     /// Ask all nodes, because another node may have a longer history or a newer release than the node in use.
     ///
-    /// `best` is the most useful result so far, and is returned if no node has the events. The caller passes the result
-    /// of the node in use. A gap is more useful than a failure.
+    /// `best` is returned if no node has the events. It begins as the result of the node in use, which is `Gap::Gone`
+    /// or the failure `Unsupported`. A gap from any node replaces a failure.
     async fn events_of_any(
         &self,
         request: impl Fn(u32) -> AwaitEvents,
@@ -61,8 +64,8 @@ impl Client {
             match answer {
                 Ok((Ok(events), _)) => return Ok(Ok(events)),
                 Ok((Err(gap), _)) => {
-                    // Of two nodes that have dropped the events, report the one whose history reaches further back. In
-                    // all other cases, the gap that has just arrived replaces `best`.
+                    // The new gap replaces `best`, unless both are `Gone`, and the history of the node that has sent
+                    // `best` reaches at least as far back.
                     let best_reaches_as_far = matches!(
                         (gap, &best),
                         (Gap::Gone { oldest }, Ok(Err(Gap::Gone { oldest: known }))) if *known <= oldest
@@ -72,8 +75,8 @@ impl Client {
                     }
                 }
                 Err(TryError::Unsupported) => {}
-                // So far the result is `Unsupported`, which claims that all nodes run earlier releases. But this node
-                // has not answered, and may be the only upgraded one.
+                // No node has sent a gap so far. The result must not stay `Unsupported`, which claims that all nodes
+                // run earlier releases: this node has not answered, and may be the only upgraded one.
                 Err(_) if best.is_err() => best = Err(Failure::NoMajority),
                 Err(_) => {}
             }

@@ -5,13 +5,15 @@
 //! the same test to the other nodes. If the node in use fails the test, the first node that has passed it is the
 //! *substitute*.
 //!
-//! An ordinary client then uses the substitute for all requests. A client that runs inside the process of a node keeps
-//! that node for its commands. It sends only its reads to the substitute, and only for some time: a *detour*.
+//! An ordinary client then uses the substitute for all requests. A client that runs inside the process of a node always
+//! has that node as its node in use. Only its reads go to the substitute, and only for some time: a *detour*.
 //!
-//! Decision: the client leaves its node only if another node passes the test. So a client that reaches only one node,
-//! through a tunnel, keeps waiting. A client whose certificate is scoped to a directory never leaves for lag. Its
-//! deleted but still open files are no longer in that directory, and only the node in use remembers that the client may
-//! use them (`server/scoped.rs`).
+//! In two cases, a client keeps waiting for a lagging node:
+//!
+//! * No other node passes the test, for example because the client reaches only one node, through a tunnel.
+//! * The client's certificate is scoped to a directory. A node normally allows a file by its path, but a file that is
+//!   deleted and still open has no path. The node in use allows such a file because it remembers that the client has
+//!   used the file (`server/scoped.rs`). At any other node, the client would lose the file.
 
 use super::{Client, Route, Substitute};
 use bytes::Bytes;
@@ -91,10 +93,12 @@ impl Client {
     /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
     async fn leave_if_behind(self, node: Route) {
         let until = Instant::now() + TEST_TIME;
-        // `try_join` succeeds only if both futures return `Ok`. So `Ok` here means "in favor of a change of the node",
-        // and `node_fails` returns `Err` if `node` is up to date. The first `Err` cancels the other future, so the
-        // other nodes are not asked at all if `node` passes within `SLOW_TIME`.
-        let node_fails = async { if self.is_up_to_date(&node, until).await { Err(()) } else { Ok(()) } };
+        // Leaving has two conditions, and each future returns `Ok` if its condition holds. `try_join` ends at the first
+        // `Err`, so the other nodes are not asked at all if `node` passes within `SLOW_TIME`.
+        let node_fails = async {
+            let has_failed = !self.is_up_to_date(&node, until).await;
+            has_failed.then_some(()).ok_or(())
+        };
         let other_passes = async {
             sleep(SLOW_TIME).await;
             self.first_up_to_date(until).await.ok_or(())

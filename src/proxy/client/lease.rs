@@ -5,9 +5,12 @@
 //! writes to a file. The node responds with the file's inode, and the client drops its answers about that file. The
 //! client's next request confirms that, and only then can the write complete.
 //!
-//! The lease ends when the node does not renew it, and when the client moves to another node or is idle. It also ends
-//! when the outcome of one of the client's own commands is unknown: the command may still be executed, and the node
-//! would send no invalidation for it. The cached answers are not used again after the lease has ended.
+//! The client's *own commands* are an exception. The cache drops what such a command touches until its reply arrives,
+//! so the client asks the node to send no invalidations for own commands. If a reply never arrives, the command may
+//! still be executed at any time, and nothing would tell the cache. In that case the client ends the lease.
+//!
+//! The lease also ends when the node does not renew it, and when the client moves to another node or is idle. The
+//! cached answers are not used again after the lease has ended.
 
 use super::Client;
 use super::cache::Cache;
@@ -37,8 +40,8 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
         lease_wanted.notified().await;
         let Some(cache) = cache.upgrade() else { return };
         let Some(node) = client.address() else { return };
-        // The node knows a lease by a number that the client chooses. Each lease gets a new random number, so that it
-        // does not replace what the node still knows of an earlier lease.
+        // The node knows a lease by a number that the client chooses. Each lease gets a new random number, because the
+        // node may still have its record of the previous lease, and would take the same number as a renewal of that.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
         let pause = hold(&client, &cache, node, number).await;
 
@@ -72,13 +75,14 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
             return RETRY_AFTER;
         }
 
-        // The cache rejects the renewal if the outcome of an own command has become unknown. A new lease may follow at
-        // once.
+        // The cache rejects the renewal if it has ended the lease because an own command has got no reply. A new lease
+        // may follow at once.
         let continues = cache.apply_renewal(node, &renewal, sent, is_new);
         if !continues {
             return Duration::ZERO;
         }
-        // A mount may need a moment until its kernel has dropped the answers too. Confirm only after that.
+        // The kernel of a mount caches names too, and the mount cannot make the kernel drop a name. `delay` waits until
+        // the invalidated names have expired there. Only then may the next request confirm the invalidation.
         if let Some(delay) = cache.delay.get() {
             delay().await;
         }

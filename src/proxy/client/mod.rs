@@ -374,9 +374,10 @@ impl Client {
             let begun = Instant::now();
             let until = retry.end_of_try(&target, begun, deadline);
 
-            // The order matters: the request takes its cluster time first, and the program that waits is checked
-            // afterwards. So the program was still alive at the time that the request names.
-            let heard = self.heard_time();
+            let heard_before_try = self.heard_time();
+            // A command names a cluster time as proof that its program was still alive at that time. So build the
+            // request first, which fixes the time, and check the program afterwards. In the other order, the program
+            // could die in between, and the leader would accept its command with a time from after its death.
             let request = build_request(wait_ms(until));
             if C::IS_COMMAND && caller::is_gone() {
                 break;
@@ -391,7 +392,7 @@ impl Client {
                 // forever.
                 () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
             };
-            if is_large_command && self.may_be_late(&tried, heard) {
+            if is_large_command && self.may_be_late(&tried, heard_before_try) {
                 tried = Box::pin(self.try_without_body(&target, &build_request, deadline)).await;
             }
 
@@ -434,7 +435,8 @@ impl Client {
             // A refusal says that nothing was changed. If an earlier try may have changed something, the call goes on
             // instead (see the last arm).
             TryError::Unsupported if !may_have_changed => return Err(Refusal::Unsupported.into()),
-            // This arm needs no such guard: the response to a command never decodes as `Denied`.
+            // The client's certificate does not allow the request. The response to a command has no way to say
+            // `Denied`, so this arm need not check `may_have_changed`.
             TryError::Denied => return Err(Refusal::NotPermitted.into()),
             // The node of this process has stopped, so this process is ending.
             TryError::Stopped { why } if matches!(target, Route::Local(_)) => {
@@ -478,10 +480,10 @@ impl Client {
         *self.inner.links.heard.lock()
     }
 
-    /// Whether the leader may have refused a try as late. That refusal arrives as `NotLeader`, with a cluster time that
-    /// is newer than the one that the client had `heard` of before the try.
-    fn may_be_late<T>(&self, tried: &Result<T, TryError>, heard: Option<fs::ClusterTime>) -> bool {
-        matches!(tried, Err(TryError::NotLeader { leader: None })) && self.heard_time() > heard
+    /// Whether the leader may have refused a try as late. The protocol has no response of its own for that refusal. It
+    /// arrives as `NotLeader` without a leader, as other failures do, but always brings a newer cluster time.
+    fn may_be_late<T>(&self, tried: &Result<T, TryError>, heard_before_try: Option<fs::ClusterTime>) -> bool {
+        matches!(tried, Err(TryError::NotLeader { leader: None })) && self.heard_time() > heard_before_try
     }
 
     /// Repeat a large command that the leader has refused as late. On a slow link, sending the body takes so long that
@@ -497,14 +499,14 @@ impl Client {
     ) -> Result<(C::Response, Bytes), TryError> {
         let until = deadline.min(Instant::now() + TRY_TIME);
         for _ in 0..TRIES_WITHOUT_BODY {
-            let heard = self.heard_time();
+            let heard_before_try = self.heard_time();
             let request = build_request(wait_ms(until));
             if caller::is_gone() || Instant::now() >= until {
                 break;
             }
             match self.try_at(target, request, &Bytes::new(), deadline.min(until + GRACE)).await {
                 Ok((response, _)) if C::may_lack_body(&response) => break,
-                tried if self.may_be_late(&tried, heard) => {}
+                tried if self.may_be_late(&tried, heard_before_try) => {}
                 tried => return tried,
             }
         }
@@ -560,18 +562,18 @@ impl Client {
         self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
     }
 
-    /// Whether an idle mount may renew its session seldom: the node in use has applied the commands of this client, and
-    /// finds that the session holds nothing.
+    /// Ask the node in use whether this session holds no lock, delegation or deleted file. An idle mount then renews
+    /// the session less often. `false` also if the node cannot tell, or does not respond.
     pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
         let Some(node) = self.address() else { return false };
-        // From this time the node can tell whether its state is new enough to contain the commands of this client.
+        // A node whose state is older than `heard` may lack this client's last commands, and so answers `false`.
         let Some(heard) = self.heard_time() else { return false };
         let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
         answer.is_some_and(|(may_idle, _)| may_idle)
     }
 
-    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` confirms that the cache
-    /// has applied the invalidations up to that number. If `dropped` is `None`, the lease is given back instead.
+    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
+    /// which the cache has applied the invalidations. If `dropped` is `None`, the lease is given back instead.
     pub(super) async fn renew_lease(
         &self,
         node: SocketAddr,

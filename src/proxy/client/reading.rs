@@ -3,11 +3,13 @@
 //! 1. the [cache](super::contents);
 //! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
 //! 3. the node's state as it is, even if stale. This serves only while a write of this client to the file is in flight,
-//!    and only for bytes that are known to be unchanged;
+//!    and only for bytes that no change has touched since the client's last fetch from the file;
 //! 4. a linearizable read at the node of the lease.
 //!
-//! For example, a database has written page 7 and reads page 3 before the write has its reply. A linearizable read
-//! would wait at the node until the write is durable. But no change has touched page 3, so step 3 gets it at once.
+//! For example, a database reads page 1, writes page 7, and reads page 3 before the write has its reply. A linearizable
+//! read would wait at the node until the write is durable. But the lease tells the client of all changes by others, so
+//! the client knows that only page 7 has changed since the fetch of page 1. Every state of the node from that fetch on
+//! has the same page 3, and step 3 gets the page at once.
 //!
 //! Each read also returns a [`Head`]: the version and the size of the file.
 
@@ -105,7 +107,8 @@ impl Client {
         let head = answer.ok().filter(|head| head.version >= version)?;
         cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
         let part = part_of(&bytes, fetched, range);
-        // Unlike in `fetch`, a part that ends with the file is not enough, because the size in `head` may be outdated.
+        // Accept only the full length. A shorter part would tell the caller that the file ends there, but the write in
+        // flight may have extended the file.
         (part.len() == range.length as usize).then_some((head, part))
     }
 

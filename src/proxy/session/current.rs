@@ -106,8 +106,9 @@ impl CurrentSession {
         let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
         session.is_registered.store(has_succeeded, Relaxed);
 
-        // A sequence number that is dropped without `settle` makes later lock commands wait, in case its command is
-        // executed late. A late registration can undo no other command, so settle even if the outcome is unknown.
+        // Dropping `sequence` without `settle` would record that this command may still arrive. Lock commands then wait
+        // until the cluster would refuse the command, because a late unlock could release a newer lock. A late
+        // registration does no such harm, so settle even if the outcome is unknown.
         sequence.settle();
     }
 

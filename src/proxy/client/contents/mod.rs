@@ -30,8 +30,9 @@ pub(crate) enum Needs {
 /// An earlier fetch from a file. Since then, only this client has written to the file, and not to the wanted bytes. So
 /// any state of the node from that fetch on has the right bytes, and a read need not wait for a write in flight.
 pub(super) struct Baseline {
-    /// The node to ask, and the time of the earlier fetch. The node may answer from a state that lacks the own writes
-    /// since that time. So the new bytes are cached as if they were that old, and those writes outdate their blocks.
+    /// The node to ask, and the time of the earlier fetch. The read may also fetch bytes around the wanted ones, and
+    /// those may lack the own writes since that time. So the response is cached as if it had been requested at that
+    /// time, which makes the blocks of those writes count as outdated.
     pub(super) fill: CacheFill,
     /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
@@ -39,8 +40,8 @@ pub(super) struct Baseline {
 }
 
 impl Cache {
-    /// A range of a file, if all its bytes are cached: in pieces, or as exactly this range. Pieces that were fetched at
-    /// different times still belong to one version, because all of them are valid now.
+    /// A range of a file, if all its bytes are cached: in pieces, or as exactly this range. Pieces from different
+    /// fetches can be combined, because bytes are taken from a piece only if they are unchanged since its fetch.
     pub(crate) fn read(&self, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let lease = self.valid_lease()?;
         let read_exact_range = || self.read_entry(&lease, &Key::Range(range), range.offset, range, needs);
@@ -184,8 +185,8 @@ impl Cache {
             keep(Key::Head(range.ino), Value::Head(head));
         }
 
-        // A range that does not consist of whole pieces is cached as it is, if the response is complete. That includes
-        // an empty range, which `whole_pieces` leaves unchanged at the border of a piece.
+        // A range that does not consist of whole pieces is cached as it is, if the response is complete. An empty range
+        // needs its own test: at the border of a piece it equals `whole_pieces(range)`, although it covers no piece.
         if range.length == 0 || range != whole_pieces(range) {
             if bytes.len() == range.bytes_in(head) {
                 keep(Key::Range(range), copy(bytes));
