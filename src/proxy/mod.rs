@@ -153,9 +153,9 @@ impl Proxy {
                 return Ok(reply);
             }
 
-            // The command is synchronous. Write-behind must know how long the program waits here, so that it does not
-            // take the program for idle. It must also know the file times in the reply, so that later queued changes
-            // get later times.
+            // The command is synchronous, and write-behind must learn two things about it. The first is how long the
+            // program waits here: only a busy client borrows inodes, and this wait must not count as idle time. The
+            // second is the file times in the reply, because later queued changes must get later times.
             let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
             behind.note_waited(sent);
@@ -196,8 +196,9 @@ impl Proxy {
         self.behind.get_or_init(|| behind::start(self.shared.clone(), options));
     }
 
-    /// After a loss of queued changes, refuse only the changes and syncs of the affected programs, instead of those of
-    /// all programs. Call this right after [`Proxy::write_behind`].
+    /// Queued changes are lost if the session ends before the cluster has them. By default, the proxy then refuses the
+    /// further changes and syncs of all programs. With `programs`, it refuses only those of the affected programs. Call
+    /// this right after [`Proxy::write_behind`].
     pub fn tell_programs_apart(&self, programs: Arc<dyn Programs>) {
         if let Some(behind) = self.behind.get() {
             behind.programs.get_or_init(|| programs);
@@ -256,9 +257,9 @@ impl Proxy {
         }
     }
 
-    /// Give a front end time to finish an invalidation: after `on_drop`, a change of another client also waits for the
-    /// future that `delay` returns. The delay must be much shorter than a lease. Call this right after
-    /// [`Proxy::enable_cache`].
+    /// For a front end that cannot drop every answer within `on_drop`: a mount, for example, may have to wait until a
+    /// name has expired in the kernel. After `on_drop`, a change of another client also waits for the future that
+    /// `delay` returns. The delay must be much shorter than a lease. Call this right after [`Proxy::enable_cache`].
     pub fn delay_changes(&self, delay: Delay) {
         if let Some(cache) = self.shared.cache.get() {
             cache.delay.get_or_init(|| delay);
@@ -356,7 +357,8 @@ impl Proxy {
     }
 
     /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. If the inode is borrowed, the guard also has
-    /// its current attributes from memory. `None`: the kernel must not cache the attributes.
+    /// its current attributes from memory. `None`: the kernel must not cache the attributes, for example because the
+    /// proxy has no cache, or the delegation of the inode is ending.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         match self.behind.get() {
             Some(behind) => behind.hold_attributes(ino),
@@ -437,8 +439,8 @@ impl Proxy {
                 }
             }
 
-            // Try again while the file changes during the read, but only for half of the time. The last attempt needs
-            // time to end, or a busy file would look like a cluster without a majority.
+            // Try again while the file changes during the read, but only for half of the time. An attempt that runs
+            // into the deadline fails as if the cluster did not answer, which is the wrong error for a busy file.
             let retry_until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
                 // The future is boxed because it is large, and a read from memory does not need it.
@@ -520,9 +522,10 @@ impl Proxy {
         &self.shared.client
     }
 
-    /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this before checking that the
-    /// inode exists. `false`: nothing was counted, because this session has already reported that it does not use this
-    /// orphan. Treat the inode as deleted.
+    /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this first, and then check that
+    /// the inode exists: from this call on, the session does not report the inode as unused, so the result of the check
+    /// stays true. `false`: nothing was counted, because the inode is an orphan that this session has already reported
+    /// as unused. Treat the inode as deleted.
     pub fn opened(&self, ino: Ino) -> bool {
         self.shared.opens.lock().opened(ino)
     }
@@ -539,8 +542,10 @@ impl Proxy {
     }
 
     /// Wait until the cluster asks about orphans, inodes without a name, that are in use here, and return them. The
-    /// cluster asks about once a second, as long as there are such orphans. If no program has one of them open, the
-    /// front end can end its uses of that orphan with [`Proxy::closed`].
+    /// cluster asks about once a second, as long as there are such orphans.
+    ///
+    /// A use need not be an open file: a mount also counts an inode that its kernel merely caches. The front end should
+    /// end such uses of the returned orphans with [`Proxy::closed`], so that the cluster can free them.
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
             let asked = self.shared.orphans_asked.notified();

@@ -14,7 +14,8 @@ use keelfs_fs::Ino;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A burst lasts this long from the first change of an idle client. Waits for the cluster do not count.
+/// A burst lasts this long from the first change of an idle client. The time that the client waits for the cluster is
+/// added, so that a burst has the same changes on a slow cluster as on a fast one.
 const BURST_TIME: Duration = Duration::from_millis(500);
 /// A burst pays if `QUICK_CHANGES` of its changes follow another change within `QUICK_PAUSE`.
 const QUICK_CHANGES: u32 = 3;
@@ -38,7 +39,7 @@ pub struct Bursts {
 struct Burst {
     /// The inode at which the burst began.
     first: Ino,
-    /// When the burst ends. Waits for the cluster move this forward.
+    /// When the burst ends. Each wait for the cluster makes this later.
     end: Instant,
     /// The inodes that its changes have used.
     used: Vec<Ino>,
@@ -76,7 +77,9 @@ impl Bursts {
             self.paid.insert(ended.first, ended);
         }
 
-        // The predecessor is taken out of `paid`. So if the new burst does not pay, the one after it does not borrow.
+        // The new burst's predecessor is the last burst that began at the same inode. It is removed from `paid`, and
+        // the new burst takes its place only if it pays too. So one burst that does not pay ends the early borrowing
+        // there.
         let earlier = self.paid.remove(&first).filter(|burst| now < burst.end + REMEMBERED_TIME);
         self.latest = Some(Burst {
             first,

@@ -6,7 +6,7 @@
 //! inodes, and queues the changes. The *return* gives all inodes back. Another client that needs one of the inodes
 //! *recalls* the delegation, which asks for the return.
 //!
-//! A task, the *sender*, sends grants, changes and the return through the same [`Queue`]. The cluster answers each
+//! A task, the *sender*, sends grants, changes and the return through the same [`Queue`]. The cluster *confirms* each
 //! request with a *status* ([`DelegationStatus`]), which describes the delegation after the request. For example:
 //!
 //! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::wanted`], and waits.
@@ -39,8 +39,8 @@ use keelfs_fs::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How far the time of a queued change may be ahead of the leader's clock, as the last status has reported that clock.
-/// This is a quarter below the cluster's own limit, as a margin.
+/// How far [`Delegation::time_max`] is ahead of the leader's clock in the last status. This is a quarter below the
+/// cluster's own limit, as a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// The state of write-behind in one client. It outlasts each single delegation.
@@ -79,17 +79,20 @@ pub struct Delegation {
     pub shadow: Shadow,
     phase: Phase,
     is_recalled: bool,
-    /// Whether several requests may be in flight. This ends when one request has to be repeated: the cluster then
-    /// refuses the requests behind it, which still cost the disks as much as if they had been executed.
+    /// Whether several requests may be in flight. The cluster executes queued entries only in their order. So if one
+    /// request is lost, the cluster refuses the requests behind it, and they still cost the disks as much as if they
+    /// had been executed. Therefore this becomes `false` as soon as one request has to be repeated.
     pub may_stream: bool,
     begun: Instant,
     /// Until when the shadow may be used. This is a time since the boot, so that a sleep of the machine counts.
     valid_until: Duration,
-    /// The source of the times of queued changes.
+    /// An estimate of the leader's wall clock, from which queued changes get their times.
     clock: LeaderClock,
-    /// The latest time that a queued change may get: `AHEAD_NS_MAX` after the leader's clock in the last status. A
-    /// queued change moves the cluster's wall time forward to the time of the change, but at most `CLOCK_AHEAD_NS_MAX`
-    /// beyond the leader's clock. Before format 13, the cluster refused a change beyond that limit.
+    /// The upper limit for the times that are taken from `clock`.
+    ///
+    /// The cluster moves its wall time forward to the time of each queued change, so that later changes get later
+    /// times. But it does not follow a time that is more than `CLOCK_AHEAD_NS_MAX` ahead of the leader's clock, and
+    /// before format 13 it refuses a change with such a time. This limit keeps the estimate below that point.
     time_max: Timestamp,
 }
 
@@ -171,9 +174,10 @@ impl Holder {
         if inode.ctime <= self.latest_seen_time {
             return;
         }
-        // Normally the ctime is remembered. But a ctime never decreases, and so stays in the future after a wrong clock
-        // was corrected. Then the mtime is remembered instead, unless it is far in the future too. Without a
-        // delegation, the leader's time is unknown, and any time counts as plausible.
+        // The time to remember is normally the ctime. But a file that was changed while a clock was far ahead keeps
+        // that ctime, because a ctime never decreases. Such a time must not spread to other files, so the mtime is
+        // taken instead, or nothing if the mtime is far ahead too. Without a delegation, the leader's time is unknown,
+        // and any time counts as plausible here; `next_time` checks it later.
         let now = self.delegation.as_ref().map(Delegation::time);
         let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
         if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
@@ -276,9 +280,9 @@ impl Holder {
             delegation.end();
         }
 
-        // The cluster leaves an inode out of a grant if another client uses that inode. So pause the requested inodes
-        // that are missing. But if the status has a recall, they may be missing only because of that recall, whose
-        // cause is handled below.
+        // A requested inode that was not granted is probably in use by another client. So *pause* it: do not ask for it
+        // again for a while. The exception is a status with a recall. The cluster grants nothing at all during a
+        // recall, so a missing inode then says nothing about that inode.
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
         if has_grant {
             for ino in self.requested.take().unwrap_or_default() {
@@ -304,8 +308,8 @@ impl Holder {
     ) {
         let valid_until = sent.since_boot + SHADOW_VALID_TIME;
         let time_max = status.clock.after(AHEAD_NS_MAX);
-        // The leader reads its clock when it stamps the entry, and again when it answers. A leader of an earlier
-        // release sends only the first reading.
+        // A status has two readings of the leader's clock: `clock` from when the leader stamped the entry, and
+        // `answered` from when it responded. A leader of an earlier release sends only `clock`.
         let answered = status.answered.unwrap_or(status.clock);
         let clock = LeaderClock::measured(sent.at, status.clock, answered, now);
 
@@ -339,8 +343,9 @@ impl Holder {
             delegation.end();
             self.recalls += 1;
         }
-        // A command on a whole tree also conflicts with the borrowed inodes inside that tree. So if the recall names an
-        // inode that is not borrowed, that inode is a directory above the borrowed ones.
+        // The cause names the inode that the other client needs. Usually that inode is borrowed. Otherwise it is a
+        // directory above the borrowed inodes, which the other client wants to rename, for example. The policy must
+        // know which, because any new grant below that directory would be in the other client's way again.
         let is_above = matches!(cause, Cause::Inode(ino) if !self.holds(ino));
         self.policy.note_recall(cause, is_above, now);
         self.wanted = None;

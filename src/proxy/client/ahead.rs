@@ -18,7 +18,8 @@ const AHEAD_BYTES_MAX: u64 = 8 * WINDOW_BYTES;
 /// The most readers that are followed at a time.
 const READERS_MAX: usize = 8;
 
-/// Resolves when a window is in the cache, or has turned out not to be cacheable.
+/// Resolves when the request for a window has ended. The window is then in the cache, unless the request has failed, or
+/// the node has not allowed caching its bytes.
 pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
 /// The sequential readers of one proxy.
@@ -96,15 +97,15 @@ impl ReadAhead {
         needed.map(|window| window.fetch.clone()).collect()
     }
 
-    /// Note that this range was read, and read ahead if it continues a sequence. `fetch` starts to read a window, or
-    /// returns `None` if there is nothing to wait for.
+    /// Note that this range was read, and read ahead if it continues a sequence. `fetch` starts to read a window into
+    /// the cache. It returns `None` if it sends no request, for example because the window is cached already.
     pub(crate) fn note_read(
         &self,
         range: FileRange,
         file_size: u64,
         fetch: impl Fn(FileRange) -> Option<BoxFuture<'static, ()>>,
     ) {
-        // Reading ahead begins only after a whole window was read in sequence, and then nothing is left of such a file.
+        // A file of at most one window is never read ahead: reading ahead begins only after a whole window was read.
         if file_size <= WINDOW_BYTES {
             return;
         }

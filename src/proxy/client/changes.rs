@@ -32,12 +32,14 @@ pub(crate) enum Touch {
 }
 
 impl Touch {
-    /// What this command touches. For some commands that depends on the state, which only a node has. The list is then
-    /// empty, as it is for a command that touches nothing.
+    /// What this command touches. For a few commands, such as the end of a session, that depends on the state, which
+    /// only a node has. The list is then empty. That is safe, because the node sends the invalidation for such a
+    /// command to all its clients, including the one that has sent the command.
     pub(crate) fn of(command: &Command) -> Vec<Touch> {
         match *command {
             Command::Write { ino, offset, length } => vec![Touch::Write(FileRange { ino, offset, length })],
-            // An append changes none of the existing bytes, so its range is empty.
+            // An append changes none of the existing bytes, so its range is empty. As any write, it still outdates the
+            // file's attributes, and with them each cached read that was cut short by the end of the file.
             Command::Append { ino, .. } => vec![Touch::Write(FileRange { ino, offset: 0, length: 0 })],
             _ => command.touched().unwrap_or_default().into_iter().map(Touch::Object).collect(),
         }
@@ -143,8 +145,8 @@ impl Changes {
 
     /// Whether nothing but own writes has touched these objects since this time.
     pub(super) fn are_untouched_except_by_own_writes(&self, objects: &[Object], since: u64) -> bool {
-        // `has_changed` considers `all_changed_at` too. But `touch_all` must also outdate an answer that depends on no
-        // object, and for an empty list `has_changed` is never called.
+        // `touch_all` outdates every answer, even if its list of objects is empty. `has_changed` looks at
+        // `all_changed_at` too, but would not be called for an empty list.
         let has_all_changed = self.objects.all_changed_at > since;
         !has_all_changed && !objects.iter().any(|object| self.objects.has_changed(object, since))
     }

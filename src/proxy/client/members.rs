@@ -83,8 +83,8 @@ impl Client {
 
     /// The members that are witnesses, as the first node that answers knows them.
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
-        // The ids of the witnesses are not in the roster itself, but in the body of the response, as 8 bytes each.
-        // Unlike `ask`, `ask_of` returns that body too.
+        // The response to `GetRoster` has two parts: the `Roster`, which does not say who is a witness, and a body with
+        // the ids of the witnesses, as 8 bytes each. `ask` would drop the body, so this uses `ask_of`.
         let any_node = None;
         let body = self.ask_of(any_node, |_| GetRoster {}, deadline).await?.body;
         let (ids, _) = body.as_chunks();

@@ -37,8 +37,9 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
         }
         let Some(shared) = proxy.upgrade() else { return };
 
-        // If there is no session, the renewal below opens one. But a proxy that has never had a session needs one only
-        // if it has inodes in use, because the cluster keeps orphans only for sessions.
+        // If there is no session, the renewal below opens one. A proxy that has never had a session does without one,
+        // until it has inodes in use. Then it needs a session: the cluster frees a deleted file as soon as all sessions
+        // have reported it as unused, and would not wait for a proxy without a session.
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             SessionState::Closed => return,
@@ -84,9 +85,10 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
 impl ProxyParts {
     /// Whether the session must be renewed now.
     ///
-    /// Each renewal is a write to the disks of all nodes. So an idle mount renews seldom, as long as its session holds
-    /// nothing, such as a lock or an orphan. The mount cannot know that by itself: when another client deletes a file,
-    /// the session holds a new orphan. So the mount asks its node each time (`may_idle`).
+    /// Each renewal is a write to the disks of all nodes. So an idle mount renews seldom, but only while the cluster
+    /// keeps nothing for its session: for example no lock, and no orphan that the session has yet to report as unused.
+    /// Such an orphan appears whenever another client deletes a file, without any action of this mount. So the mount
+    /// asks its node each time (`may_idle`).
     async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
         if since_last < KEEP_ALIVE_INTERVAL {
             return false;
@@ -117,8 +119,9 @@ impl ProxyParts {
         if orphans.is_empty() {
             return orphans;
         }
-        // `prepare_report` makes the unused orphans impossible to open here, and records the orphans in use. Wake
-        // `Proxy::nameless`, which passes the latter to the front end, in case the front end can close some of them.
+        // `prepare_report` makes the unused orphans impossible to open here, and records the orphans in use. A mount
+        // may be using an orphan only because its kernel still caches the inode, and can end such a use. So wake
+        // `Proxy::nameless`, from which the mount learns the recorded orphans.
         let unused = self.opens.lock().prepare_report(orphans);
         self.orphans_asked.notify_waiters();
         unused

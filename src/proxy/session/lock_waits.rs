@@ -18,17 +18,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
-/// How long a node waits for a change of the list before it responds anyway. The client may have moved to another node
-/// meanwhile, and the next request then goes there.
+/// A node responds to `AwaitLocks` when the list changes, or else after this time. The limit lets the task follow a
+/// client that has moved to another node: the next `AwaitLocks` goes to the new node.
 const WAIT_MS: u32 = 2000;
-/// How long one request for the list may take, with its retries.
+/// How long one `AwaitLocks` may take, with its retries.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// Each request names the longest list that it accepts, and the node reserves memory for that length. So the request
-/// does not name the highest possible limit, but twice the length of the last list, plus this number.
+/// Each `AwaitLocks` names the longest list that it accepts, and the node reserves memory for that length. To save
+/// memory, that limit is only twice the length of the last list, plus this number. The node cuts a longer list short,
+/// and the next `AwaitLocks` then has a higher limit.
 const SPARE_WAITS: usize = 64;
-/// A waiter's request may never appear in the list: the wait may have ended before the node saw it, or the node may run
-/// an earlier release, which has no such lists. So a waiter whose request is not listed wakes up after a pause, which
-/// doubles from the shortest to the longest.
+/// A waiter's lock request may never appear in the list: it may have left the queue before the node sent a list, or the
+/// node may run an earlier release, which has no such lists. So a waiter whose lock request is not listed wakes up
+/// after a pause, which doubles from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -86,7 +87,8 @@ impl LockWaits {
                     known_hash = hash;
                     list.send_replace(waits.into_iter().collect());
                 }
-                // The waiters keep sleeping, because their own queries would get no answer either.
+                // No node has answered. The list stays as it is, and its waiters keep sleeping, because their own
+                // queries would get no answer either. The failure may have come at once, so pause before the next try.
                 Err(Failure::NoMajority) => sleep_until(deadline.into()).await,
                 // The node gives no list, for example because it runs an earlier release. Publish an empty list, so
                 // that each waiter wakes up after its pause, and asks the cluster itself.

@@ -16,8 +16,8 @@
 //!    command 7, `first_outstanding` is still 7, so the cluster would not refuse that copy.
 //! 3. So a lock command first waits until `first_outstanding` is above 8 ([`Session::wait_past_given_up`]).
 //!
-//! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in
-//! between.
+//! The numbers from `first_outstanding` to the newest one are the *window*. The cluster keeps the replies for all of
+//! them, so the size of the window is bounded, and a new command waits while the window is full.
 //!
 //! `current` opens sessions, `shared` submits a command in a session, and `keepalive` renews it. `opens` counts the
 //! inodes that the session uses, and `lock_waits` follows its waiting lock requests.

@@ -9,7 +9,9 @@
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
 //! * A command is *settled* only if it was executed, or certainly will not be. Any other command may still be executed
-//!   late, so the cache and later lock commands must guard against it.
+//!   late. The cache and the session each guard against that, so a command is settled with each of them separately. If
+//!   it is not settled with the cache, the lease ends. If its sequence number is not settled, that number is *given
+//!   up*, and later lock commands wait until the cluster would refuse it.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -115,7 +117,8 @@ impl ProxyParts {
         if within.is_some_and(|only| only != session.id) {
             return Err(Refusal::SessionEnded.into());
         }
-        // An earlier unlock whose caller has given up may still be on its way. It must not arrive after this command.
+        // A command that was given up may still be on its way. If that is an unlock, it could release the lock that
+        // this command acquires. So wait until this command's request will make the cluster refuse such late commands.
         if is_about_locks(command) {
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
@@ -133,8 +136,10 @@ impl ProxyParts {
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
-        // The node sends no invalidations for this client's own commands. So if some try may still be executed, the
-        // cache would miss that change. Dropping `own_change` without `settle` therefore ends the lease.
+        // The node sends no invalidations for this client's own commands. The cache itself treats what the command
+        // touches as outdated, but only while `own_change` exists. A try that is executed after that would outdate
+        // cached answers unnoticed. So unless every try is over, `own_change` is dropped unsettled, which ends the
+        // lease, and with it the use of all cached answers.
         let is_every_try_over =
             matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed));
         match own_change {
@@ -146,8 +151,9 @@ impl ProxyParts {
         if matches!(result, Err(Failure::Refused(Refusal::NoSpace))) {
             self.has_met_full_disks.store(true, Relaxed);
         }
-        // The sequence number is settled by the result alone. Unlike for the cache above, a reply suffices here even if
-        // an earlier try got no response.
+        // The test for the sequence number is less strict than that for the cache: a result of the last try counts even
+        // if an earlier try got no response. The cluster stores the reply for each number, and answers a late try with
+        // that reply instead of executing it. `interpret` has turned the refusals that it distrusts into `Unknown`.
         let is_outcome_known = !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)));
         if is_outcome_known {
             sequence.settle();
@@ -190,11 +196,13 @@ impl ProxyParts {
             }
             // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
-            // A node also checks the scope of a certificate before the command is proposed. That check fails if an
-            // earlier try has removed a directory of the transaction, or if the file has left the scope since. The
-            // caller of a compare-and-swap would take the refusal for a failed update, and would update a second time.
+            // For a client with a scoped certificate, the node checks each try before it is proposed, and refuses it if
+            // an inode of the command is not within the scope. That can happen although an earlier try was executed:
+            // the command may be a transaction that has removed one of its own directories, or the file may have been
+            // moved out since. `is_swap` marks a compare-and-swap or a transaction. Its caller repeats the update after
+            // a refusal, and so would make the update twice.
             Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
-            // The cluster has deleted the reply for this number. The first copy of the request may have been executed.
+            // The cluster has deleted the reply for this sequence number, and cannot tell whether a try was executed.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),
             Err(refusal) => Err(Failure::Refused(refusal)),
             Ok(reply) => Ok(Some(reply)),
