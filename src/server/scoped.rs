@@ -16,10 +16,14 @@
 //! * A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
 //!   so all nodes know the owner.
 //! * An orphan, a deleted file that is still open, has no path by which a check could tell that it lies within the
-//!   directory. So the node remembers which files a certificate has used, and in which version, and allows only these
-//!   as orphans. Cost: other nodes do not know this, so the mount loses such a file when it moves to another node.
-//! * A certificate can read and end only the views that it has kept. A node keeps a limited number of views. All scoped
-//!   certificates together get half of them, so that they cannot prevent the backup of the whole tree.
+//!   directory. So the node remembers which files a certificate has used, and allows only these as orphans. Cost: other
+//!   nodes do not know this, so the mount loses such a file when it moves to another node.
+//! * A used file may be moved out of the directory, get secret content, and then be deleted. So the node also remembers
+//!   which version the certificate has seen. Unless an orphan's last name is known to have been within the directory,
+//!   the certificate must have seen the orphan's present version.
+//! * For a backup, a client asks a node to keep a *view*, the state at one log index. A certificate can read and end
+//!   only the views that it has asked for. A node keeps a limited number of views. All scoped certificates together get
+//!   half of them, so that they cannot prevent the backup of the whole tree.
 
 use super::requests::{Server, UNKNOWN_DEPENDENCIES, no_blockers, respond};
 use bytes::Bytes;
@@ -54,7 +58,7 @@ pub struct ScopedServer {
     server: Server,
     /// The files that each certificate has used, each with the last version that the certificate has seen.
     used: Arc<Cache<(CertificateId, Ino), LogIndex>>,
-    /// The views of scoped clients: the certificate that has kept each view, and the index of the view.
+    /// The views of scoped clients: the certificate that has asked for each view, and the index of the view.
     views: Arc<Mutex<Vec<(CertificateId, LogIndex)>>>,
 }
 
@@ -184,13 +188,14 @@ impl ScopedClient<'_> {
             Request::ChangeMembers(_) => respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>(
                 "the certificate of this client does not allow it".into(),
             ))),
-            // These requests are about leases. Their whole message is refused, as by a node of an earlier release that
-            // does not know them. The client then caches nothing.
+            // Scoped clients get no leases. The whole message of a request about leases is refused, as by a node of an
+            // earlier release that has no leases. The client then caches nothing.
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a scoped certificate keep no answers");
             }
-            // The first five are allowed above if the client sees the whole tree. An ordinary `TimelySubmit` or
-            // `HolderRead` does not get here: it was unwrapped before this `match`.
+            // The requests from `GetHash` to `GetActivity` get here only if the client does not see the whole tree.
+            // `TimelySubmit` and `HolderRead` only complete the `match`: `without_time` and `without_holder` have
+            // already replaced these wrappers by the requests inside them.
             Request::GetHash(_)
             | Request::GetMetrics(_)
             | Request::GetMembers(_)
@@ -238,8 +243,8 @@ impl ScopedClient<'_> {
 
     // --- files that were deleted
 
-    /// Whether this certificate has seen this version of the file, or a later one. Then it may use the file as an
-    /// orphan.
+    /// Whether this certificate has used the file, and has seen this version of it, or a later one. `Subtree` asks this
+    /// before it allows an orphan, and passes the version 0 if any earlier use of the file suffices.
     fn has_used(&self, ino: Ino, version: LogIndex) -> bool {
         self.scoped.used.get(&(self.certificate, ino)).is_some_and(|seen| seen >= version)
     }
@@ -254,7 +259,8 @@ impl ScopedClient<'_> {
         let seen = if *nlink == 0 { DELETED } else { *version };
 
         // Replies may come in another order than the changes were made, so an older version must not replace a later
-        // one. But `DELETED` is no real version: if a reply shows the file with a name, that reply's version counts.
+        // one. The exception is a recorded `DELETED`, which holds only for a file without a name: if these attributes
+        // show a name, the file may be moved out and changed by others, so their real version replaces `DELETED`.
         let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
         if !knows_later_version {
             self.scoped.used.insert(key, seen);
@@ -272,8 +278,9 @@ impl ScopedClient<'_> {
         };
         // The delegations that must end before the query can be answered.
         let blockers = |state: &State| {
-            // Without delegations, only the test of a lock may have to wait. The lock may belong to a silent mount,
-            // which keeps it only while nobody needs it. That mount then counts as a blocker too.
+            // If there are no delegations, skip the costly check. Only the test of a lock can be blocked even then: a
+            // mount that has been silent for too long keeps its locks only until somebody needs them. If such a lock is
+            // in the way, the test waits for the end of that mount's session, as it would for the end of a delegation.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
@@ -307,9 +314,9 @@ impl ScopedClient<'_> {
         // This query succeeds only for a file within the directory.
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
-            // The client knows its own directory by the root's number, also in a snapshot (`live` strips the snapshot
-            // from the number). To the ordinary server, that number would mean the root of the whole tree, so the read
-            // is not passed on.
+            // The client tries to read its own directory, which it knows as `Ino::ROOT`. (`live` strips the snapshot,
+            // if any, from an inode number.) The read would be passed on with that number untranslated, and so would
+            // name the root of the whole tree. So refuse it here, as any read of a directory is refused.
             Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
                 return refused(Ok(Err(Refusal::IsDirectory)));
             }
@@ -349,7 +356,7 @@ impl ScopedClient<'_> {
         response
     }
 
-    /// End a view, and return its index. `None`: this certificate has kept no view at this index.
+    /// End a view, and return its index. `None`: this certificate has no view at this index.
     fn end_view(&self, at: LogIndex) -> Option<LogIndex> {
         let mut scoped_views = self.scoped.views.lock();
         let position = scoped_views.iter().position(|view| *view == (self.certificate, at))?;
@@ -419,10 +426,10 @@ impl ScopedClient<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
-                // The client may delete a file that it has created, before any query has shown the file to this node.
-                // So each created file is remembered now. Its version is not known yet, and is recorded as 0. That
-                // suffices for an orphan whose last name was within the client's directory, because `Subtree` then asks
-                // only whether the client has used the file. It does not suffice for a file that was moved out first.
+                // The client may create a file in its queue and delete it, before any query has shown the file to this
+                // node. To allow that orphan, each created file is remembered as used now. Its version is not known
+                // yet, so it is recorded as 0. That suffices if the file is deleted within the client's directory,
+                // because the version then does not matter. If the file is moved out first, the orphan is refused.
                 QueuedStep::Changes(changes) => {
                     for ino in changes.iter().filter_map(|change| change.made) {
                         self.scoped.used.insert((self.certificate, ino), LogIndex(0));

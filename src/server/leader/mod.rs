@@ -31,8 +31,8 @@ use tokio::time::{timeout, timeout_at};
 
 /// How long the leader may take to return how many bytes can be written.
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
-/// How long it takes at most to replace a leader whose process has ended. The election starts when that leader is no
-/// longer *trusted*, that is, when the voters may vote for another node.
+/// How long to wait for the successor of a leader whose process has ended. After the last message from that leader, the
+/// voters vote for no other node for `ELECTION_TIMEOUT_MAX`. Then the election starts, and the rest is a margin for it.
 const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
 /// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
@@ -45,7 +45,8 @@ pub(crate) trait Proposer: Clone + Send + Sync + 'static {
         body: Bytes,
         client_time: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
-    /// `confirmed`: a majority must confirm that this replica leads, even if it is trusted.
+    /// A read index. Normally a leader answers at once while it is *trusted*, that is, while its clock says that no
+    /// other node can have been elected. `confirmed`: do not rely on that, but have a majority confirm the leader.
     fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
     /// The leader, as far as this replica knows one.
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
@@ -141,9 +142,9 @@ impl<P: Proposer> LeaderClient<P> {
             None => propose.into(),
         };
         let message = match request.message(body) {
-            // The header of the message is the encoded request, and so has the command without its body.
+            // The header is the encoded request, without the body. The leader accepts no header beyond this size.
             Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
-            // The command cannot be encoded, or is too large for a request.
+            // The command cannot be encoded, or is too large. Another try would not help, so refuse the command.
             _ => return Ok(Err(Refusal::Invalid)),
         };
         let sent = self.links.call(to, message, deadline).await;
