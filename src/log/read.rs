@@ -6,8 +6,10 @@
 //! For example, a reader finds the position of body 41, a reclaim punches a hole there, and the reader gets zeros with
 //! wrong checksums. So a failed read is reported as damage only if the data was neither purged nor reclaimed.
 //!
-//! An *import* is a body that is stored in a record of its own, without its entry. To repair a damaged body, a node
-//! imports an intact copy from a peer. Reads then return that copy.
+//! The [`Index`](super::memory::index::Index) lists bodies in two places. Each entry of the Raft log has a *slot*, with
+//! the position of its record. A separate map has the bodies of purged entries, and the *imports*: bodies in records of
+//! their own, without their entries. To repair a damaged body, a node imports an intact copy from a peer. So an entry
+//! can have both a slot and an import. A read then tries the entry's own record first, and falls back on the import.
 
 use std::sync::Arc;
 
@@ -114,7 +116,8 @@ impl Shared {
 
     /// Return the command of an entry together with its imported body, after the read of the entry's whole record has
     /// failed with the error `damaged`. The record's command and *head* (its header and the checksums of its body) must
-    /// still be intact. Returns `damaged` if there is no import that matches those checksums.
+    /// still be intact. An import names only a log index, and no term, so only those checksums show that it is the body
+    /// of this very entry. Returns `damaged` if there is no import that matches them.
     pub fn read_with_imported_body(
         &self,
         segment: &Segment,
@@ -160,7 +163,7 @@ impl Shared {
     /// if no body is stored.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
-        // An entry of the Raft log has a *slot* in the index. An empty body in that slot counts as no body.
+        // An empty body counts as no body.
         let in_log = memory.index.slot(index).map(|slot| slot.position.body_bytes).filter(|length| *length > 0);
         in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
@@ -197,8 +200,8 @@ impl Shared {
         (range.end <= bytes.len()).then(|| bytes.slice(range))
     }
 
-    /// Find the body of this entry: that of the entry in the Raft log, unless the entry is absent or its body is empty.
-    /// Otherwise look for a purged or imported body.
+    /// Find the body with this log index. If the Raft log holds that entry with a body that is not empty, this body is
+    /// used. In all other cases, the map of purged and imported bodies is searched.
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
@@ -246,8 +249,9 @@ impl Shared {
             return Ok(import.slice(from as usize..to as usize));
         }
 
-        // A reclaim removes the body from the log's index. But a restart rebuilds the index from the records, and may
-        // list the body again. Then only the hole in the body's place shows the reclaim.
+        // A reclaim removes the body from the `Index` in memory, and punches a hole in its place, but leaves the header
+        // of its record. A restart rebuilds the `Index` from the records, and so may list the body again. Then only the
+        // hole shows the reclaim.
         let is_reclaimed = !self.has_body(index) || segment.is_hole(&body.position);
         Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
     }

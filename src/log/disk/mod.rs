@@ -87,7 +87,8 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Release the blocks of this range, which then reads as zeros.
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()>;
-    /// Like [`read_at`](Self::read_at), but from the disk itself. The content of the page cache does not change.
+    /// Like [`read_at`](Self::read_at), but from the disk itself, because an intact copy in the page cache would hide
+    /// damage on the disk. The page cache is left as it is, if the file system supports direct reads.
     fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, buffer)
     }
@@ -217,7 +218,7 @@ impl DiskFile for RealFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         before_disk();
         self.change_blocks(|file| match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-            // File systems without fallocate work too; there, segments grow as they are written.
+            // Without fallocate, only the length is set. The file then gets its blocks as they are written.
             Err(rustix::io::Errno::OPNOTSUPP) if file.metadata()?.len() < bytes => file.set_len(bytes),
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             other => Ok(other?),
@@ -362,7 +363,8 @@ impl RealFile {
         Ok(())
     }
 
-    /// The substitute for a hole where the file system supports none. It frees no space.
+    /// The substitute for a hole where the file system supports none. It frees no space, but the range reads as zeros,
+    /// as [`DiskFile::punch_hole`] promises. The log recognizes a freed body by those zeros.
     fn write_zeros(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let zeros = [0; 64 << 10];
         let mut done = 0;

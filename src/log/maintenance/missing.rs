@@ -33,7 +33,8 @@ impl Log {
             }
         }
 
-        // While a new Raft snapshot replaces the old one, a single look can miss both files. So look twice.
+        // One look can fail although nothing is lost: it lists the old Raft snapshot, the log then publishes a new one
+        // and removes the old one, and the listed file is not found. A second look lists the new file.
         if self.lacks_snapshot()? && self.lacks_snapshot()? {
             return Ok(Some(format!("{} was deleted or emptied", self.shared.disk.path_of("snapshot-*"))));
         }
@@ -53,8 +54,8 @@ impl Log {
             // All older segments are sealed.
             sequence >= memory.active
         };
-        // The writer appends to the open file, so the active segment must still be that very file. A sealed segment may
-        // be replaced by a copy, so only its length is checked.
+        // The writer appends through an open descriptor, so a copy under the name of the active segment would lack the
+        // later records. A sealed segment gets no more records, so a copy is as good, and only its length is checked.
         let loss = if is_active {
             segment.loss()
         } else {

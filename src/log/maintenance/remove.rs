@@ -1,8 +1,9 @@
 //! Removes segments that are no longer needed. The file of such a segment is deleted, or is kept as a *spare*: a
 //! preallocated file for a future segment, which is part of the [reserve](crate::space) for a full disk.
 //!
-//! A segment is no longer needed when it holds neither an entry of the Raft log nor a *live* body, one that is still in
-//! use. Its records of votes and purges do not matter, because the first record of the next segment repeats them.
+//! A segment is *unused* when it holds no entry of the Raft log. An unused segment is still needed while it holds a
+//! *live* body, one to which a file refers. Its records of votes and purges do not matter, because the first record of
+//! the next segment repeats them.
 //!
 //! Its records of truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If
 //! only segment 8 were removed, a restart would find entry 42 and its body again. So a segment with a truncation is
@@ -15,7 +16,7 @@ use crate::memory::queue::{Memory, Shared};
 use crate::segment::{Segment, segment_name};
 use crate::space::{allocate, spare_name};
 
-/// The segments that hold no entry of the Raft log, and are not written any more. They may still hold live bodies.
+/// Selects the segments that were unused at one moment, and to which the writer had finished appending.
 #[derive(Clone, Copy)]
 pub struct UnusedSegments {
     /// The sequence number of the oldest segment with an entry of the Raft log. If the Raft log has no entry on the
@@ -37,7 +38,8 @@ impl UnusedSegments {
         let is_complete = sequence < self.written_below;
         let precedes_raft_log = sequence < self.first_with_entries;
         // A node that installs a Raft snapshot stores bodies from its peers, *imports*, behind the entries of its log.
-        // A segment with nothing but imports is unused too, although it is newer than those entries.
+        // A segment with nothing but imports is unused too, although it is newer than those entries. The `bounds` of a
+        // segment cover its entries and truncations, so they are empty for such a segment.
         let has_only_imports = segment.bounds.is_empty();
         is_complete && (precedes_raft_log || has_only_imports)
     }
@@ -82,8 +84,8 @@ impl Shared {
         let candidates: Vec<Arc<Segment>> =
             memory.segments.values().filter(|segment| unused.contains(segment)).cloned().collect();
         let mut detached = Vec::new();
-        // One more than the highest entry index in the candidates that were kept so far. A newer candidate that
-        // truncates below this index must be kept too.
+        // One more than the highest entry index in the candidates that were kept so far. For example, segment 7 is kept
+        // for a live body, and ends with entry 42, so this is 43. Segment 8 truncates from 42 on, and is kept too.
         let mut kept_entries_end = 0;
         for segment in candidates {
             let sequence = segment.header.sequence;
@@ -120,8 +122,8 @@ impl Shared {
     /// Turn the file of a segment into a spare, and return the spare's name. `None`: the file was removed instead.
     fn recycle(&self, segment: &Segment, name: &str) -> std::io::Result<Option<String>> {
         let spare = spare_name(segment.header.sequence);
-        // All blocks of a spare must be allocated, so the holes are filled first. If that or the rename fails, as on a
-        // full disk, no attempt is made to find space: deleting the file is as good, because it frees space.
+        // All blocks of a spare must be allocated, so the holes of freed bodies are filled first. That or the rename
+        // may fail, as on a full disk. Then the file is deleted, which frees its space for other uses.
         let renamed = allocate(&*segment.file, segment.header.bytes).and_then(|()| self.disk.rename(name, &spare));
         if renamed.is_err() {
             self.disk.remove(name)?;

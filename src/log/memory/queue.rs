@@ -9,9 +9,15 @@
 //! position of the second may enter the [`Index`], which says where each entry is stored. So each queued entry has a
 //! *serial*, a number that is never used again. So has each queued *import*: a body that is stored without its entry.
 //!
-//! When nothing is queued, the writer may still write a *mark*, a small record with two facts. One is the *committed
-//! point*: the last entry that is known to be committed. The other is how far the last sync went, by which recovery
-//! tells damage to durable records from a write that a crash has interrupted.
+//! The writer takes all queued jobs as one *batch*, and syncs once. With each batch it also records two facts for the
+//! next start:
+//!
+//! * The *committed point*: the last entry that is known to be committed.
+//! * How far the previous sync went. By this, recovery tells damage to durable records from a write that a crash has
+//!   interrupted. A sync is *unproven* until a later record says how far it went.
+//!
+//! So after the last batch, the sync of that batch is unproven, and Raft may still advance the committed point. If no
+//! further batch follows soon, the writer writes a *mark*: a small record with only these two facts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,8 +89,8 @@ impl Job {
 /// The jobs that the writer takes at once.
 pub struct Batch {
     pub jobs: Vec<Job>,
-    /// The committed point when the batch was taken. It may be ahead of the entries that are durable so far, but not of
-    /// this batch, which contains all entries that were still queued at that moment.
+    /// The committed point when the batch was taken. It may name an entry that is still queued. Such an entry is among
+    /// `jobs`, because a batch takes the whole queue.
     pub committed: Option<EntryId>,
 }
 
@@ -127,8 +133,8 @@ pub struct Memory {
     pub imports: BTreeMap<u64, QueuedImport>,
     /// All segments, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// The segments whose files somebody had deleted, replaced or truncated while the writer still appended to them,
-    /// each with words for a message, such as "was deleted". The next start would not find their content.
+    /// The segments whose files somebody had deleted, replaced or truncated by the time the writer finished (*sealed*)
+    /// them. Each has words for a message, such as "was deleted". The next start would not find their content.
     pub lost_before_seal: BTreeMap<u32, &'static str>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
@@ -139,9 +145,11 @@ pub struct Memory {
     pub active_free_bytes: u64,
     /// Names of the *spares*: preallocated files for future segments, which are the reserve for a full disk.
     pub spares: Vec<String>,
-    /// The number of spares that the writer has taken from that list, and is turning into segments.
+    /// The number of spares that the writer has taken from `spares`, and is turning into segments. They still count as
+    /// free space of the log.
     pub segments_in_progress: u64,
-    /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
+    /// half-made spare count neither as free on the disk nor as a spare, so [`crate::space`] corrects for them by this.
     pub free_before_spare: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
@@ -290,7 +298,8 @@ pub struct Shared {
     pub snapshot_bytes: AtomicU64,
     /// How long the syncs of the writer took.
     pub syncs: Timings,
-    /// Held while disk space is allocated for a spare, or for a segment that is not made from a spare.
+    /// Held while disk space is allocated for a spare, or for a segment that is not made from a spare. So a new spare
+    /// cannot take the last free bytes while the writer needs them for its next segment.
     pub allocation_lock: Mutex<()>,
     /// Wakes the writer.
     wake: Condvar,
@@ -341,8 +350,7 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Block until the writer has work. The writer passes `has_unproven_sync` if no record on the disk says yet how far
-    /// its last sync went, so that a mark is needed.
+    /// Block until the writer has work. `has_unproven_sync` says that no record tells yet how far the last sync went.
     pub fn next_work(&self, has_unproven_sync: bool) -> Work {
         let mut memory = self.memory.lock();
         // When the mark is due. It is set only once, so that wake-ups do not postpone the mark.
@@ -401,8 +409,9 @@ impl Shared {
     fn fits_in_segment(&self, command_bytes: usize, body_bytes: usize) -> bool {
         let Ok(command_bytes) = u32::try_from(command_bytes) else { return false };
         let Ok(body_bytes) = u32::try_from(body_bytes) else { return false };
-        // Lay the record out behind the State record; the segment's number does not matter. The margin is a generous
-        // bound for the end of a full segment: the table of contents with its header and padding, and the trailer.
+        // Lay the record out as the only one behind the State record; the segment's number does not matter. A full
+        // segment ends with a table of contents, here a header and one row, and with a trailer of `HEADER_BYTES` that
+        // points to the table. `margin` is a generous bound for both, with their padding.
         let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes, body_bytes };
         let margin = 4 * (HEADER_BYTES + ROW_BYTES) as u64;
         position.end() + margin <= self.options.segment_bytes

@@ -23,11 +23,13 @@ const WRITE_BYTES: u64 = 1 << 20;
 /// Number of copies of torn writes that are kept.
 const TORN_COPIES_MAX: usize = 4;
 
-/// Cut off the log at the offset `at`: keep a copy of the written bytes from there on, and overwrite them with zeros. A
-/// hole would read as zeros too, but would release the blocks, which another program could then take on a full disk.
+/// Cut off the log at the offset `at`: keep a copy of the written bytes from there on, and overwrite them with zeros.
+/// Punching a hole instead would release the blocks. Another program could then fill the disk, and the log's next
+/// append would fail.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
     // `used_end` is the end of the written bytes that the scan has recognized. If a torn header does not show the
-    // length of its record, `used_end` does not include that record. Then at least the header is cut off.
+    // length of its record, `used_end` does not include that record. Then only its header is overwritten. That
+    // suffices, because the scan has found no valid header in the bytes behind it.
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
     // The copy has zeros where the disk cannot read. The offsets of those places are not needed here.
@@ -46,17 +48,22 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
 /// Overwrite the *Seal record* with zeros: the table of contents that ends a full segment. The last segment has one if
 /// the process ended before it created the next segment. The log then continues in the place of that record.
 ///
-/// Without the zeros, a crash that loses only the first sector of the next write could leave the old Seal record valid.
-/// A scan stops at a Seal record, so the next recovery would not see the rest of that write.
+/// Without the zeros, this could happen:
+///
+/// 1. The log writes the entries 42 and 43 over the Seal record.
+/// 2. A crash loses the first sector of that write, so the Seal record is still valid. Entry 43 is on the disk.
+/// 3. The next scan stops at the Seal record, so entry 43 is not cut off, and could appear behind a new entry 42.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;
     scan.sealed = false;
     Ok(())
 }
 
-/// Write zeros to the *pieces* (aligned ranges of 4 KiB) that the disk cannot read, so that the log can append there.
-/// Only pieces from `log_end` on are written: that is the offset of the next record. Whole pieces are written, because
-/// for a partial write the kernel would have to read the rest.
+/// Overwrite the *pieces* (aligned ranges of 4 KiB) that the disk cannot read with zeros, from `log_end` on, which is
+/// the offset of the next record.
+///
+/// To write only a part of a piece, the kernel must first read the rest. So an append to an unreadable piece would
+/// fail. A write of the whole piece needs no read, and replaces the unreadable content.
 pub fn zero_unreadable(segment: &Segment, scan: &Scan, log_end: u64) -> Result<(), StorageError> {
     for at in scan.unreadable.range(log_end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
@@ -65,7 +72,8 @@ pub fn zero_unreadable(segment: &Segment, scan: &Scan, log_end: u64) -> Result<(
     Ok(())
 }
 
-/// Read `from..to`, write it again and sync it. A sync alone would skip pages that a failed sync has marked clean.
+/// Make `from..to` durable: read it, write it again, and sync it. If a sync of the previous process has failed, these
+/// bytes may be only in the page cache, in pages that the kernel has marked clean. A sync alone would skip those pages.
 pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {
     let mut at = from;
     while at < to {

@@ -7,25 +7,27 @@
 //!
 //! All segments but the last are *sealed*: they were completely durable before the next one was created, and end with a
 //! Seal record, which has a *row* for each of their entries. So recovery reads only their Seal records. In the last
-//! segment it reads the headers of all records. Each header says how far the segment was synced at the time, so
-//! together they prove that the segment was durable up to some offset.
+//! segment it reads the headers of all records. Each header says how far the segment was synced when that record was
+//! written. The largest of these offsets is the *proven offset*: the segment was certainly durable up to there.
 //!
-//! * After that offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and logs a
-//!   warning.
-//! * Before that offset, damage is corruption, and nothing is cut off. The node starts only if all of these hold:
+//! * After the proven offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and
+//!   logs a warning.
+//! * Before the proven offset, damage is corruption, and nothing is cut off. If the damage hides records, the node
+//!   starts only if all of these hold:
 //!   * A valid Raft snapshot covers the missing entries, or other nodes supply them.
 //!   * No record of a vote, or of the removal of entries, is lost with them.
 //!   * It is known how many entries are missing. Usually the index of a later entry shows that. If no entry follows the
-//!     damage, other nodes must have committed entries whose records fill the damaged range exactly.
+//!     damage, recovery fetches the next committed entries from other nodes. Their records must fill the damaged range
+//!     exactly.
 //!
 //! Data that the disk cannot read counts as damaged, with one difference: if the log ends in an unreadable part,
 //! nothing is cut off and the node does not start. That part may have held acknowledged records, and also the later
 //! headers that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
 //!
-//! Decision: the records after the proven offset are written again and synced before the log is used. A sync alone
-//! would not do. The previous process may have ended because a sync failed. The records are then still readable in the
-//! page cache, but marked clean, so another sync would succeed without writing them. Cost: the last records are written
-//! twice.
+//! Intact records after the proven offset may exist only in the page cache, but the node will treat them as durable. A
+//! sync alone would not make them so. The previous process may have ended because a sync failed, and the kernel has
+//! then marked the pages clean, so another sync would succeed without writing them. Recovery therefore writes these
+//! records again, and then syncs them. Cost: the last records are written twice.
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
 //! to separate crashes from corruption.
@@ -141,6 +143,7 @@ fn reopen(
     for sequence in sealed {
         let segment = open_segment(disk, *sequence)?;
         let rows = sealed_rows(&segment, &mut replay)?;
+        // `bounds` notes the entries and truncations of the segment, which decide later when it may be removed.
         for row in &rows {
             segment.bounds.add(row);
         }
@@ -150,6 +153,8 @@ fn reopen(
         segments.insert(*sequence, segment);
     }
 
+    // If the last entries of the log were corrupt, `fetched` has their copies from other nodes. `tail.recorded` has the
+    // vote, and the last purged, committed and appended entry.
     let last_segment = open_segment(disk, last)?;
     let (mut tail, mut fetched) = open_tail(disk, last_segment, &mut replay, fetch)?;
     segments.insert(last, tail.segment.clone());
@@ -197,9 +202,10 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
         "the Seal record of this segment is damaged; reading the record headers instead"
     );
     let scan = scan(segment)?;
-    // If the last record before the Seal record is damaged too, the scan may have stopped early. So the scan must have
-    // reached the Seal record: either that record's header is intact, or the *trailer* at the end of the file, which
-    // stores the offset of the Seal record, names the offset where the scan has stopped.
+    // A scan notices damage only if a valid header follows it. If the headers of the Seal record and of the record
+    // before it are both damaged, the scan ends early, and a row would be lost unnoticed. So the scan must have reached
+    // the Seal record: either that record's header is intact, or the *trailer* at the end of the file, which stores the
+    // offset of the Seal record, names the offset where the scan has ended.
     let has_reached_seal = scan.sealed || read_trailer(segment)? == Some(scan.end);
     if !has_reached_seal {
         return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));

@@ -39,7 +39,7 @@ pub struct Replay {
     entries: BTreeMap<u64, LocatedEntry>,
     /// The newest import of each log index.
     imports: BTreeMap<u64, Position>,
-    /// The records that later records have truncated or replaced.
+    /// The records that later records have truncated or replaced. The space of their bodies is freed after the start.
     dead: Vec<Position>,
     /// The first damaged range that was found. It is the error to report if entries stay missing.
     damage: Option<StorageError>,
@@ -55,9 +55,12 @@ pub struct SalvagedIndex {
 }
 
 impl Replay {
-    /// Check the first `count` *gaps* of a segment: ranges whose record headers are damaged. Lost entries may still be
-    /// replaced, so such damage is only remembered. But it is an error if a gap held a *control record*, such as a vote
-    /// or a truncation. Each header counts the control records so far, so the count must be the same around the gap.
+    /// Check the *gaps* of a segment, the ranges whose record headers are damaged. Only the first `count` gaps were
+    /// durable, and are checked. Later ones belong to a write that a crash has interrupted, which the caller cuts off.
+    ///
+    /// Lost entries may still be replaced, so such damage is only remembered. But nothing can replace a *control
+    /// record*, such as a vote or a truncation, so its loss is an error. Each header counts the control records so far,
+    /// and a gap held none if that number is the same on both sides of the gap.
     pub fn check_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
         for gap in &scan.gaps[..count] {
             let record_before = scan.records[..gap.records_before].last();
@@ -87,7 +90,8 @@ impl Replay {
                         self.dead.push(replaced);
                     }
                 }
-                // A truncation names the last entry that it keeps. If it keeps none, `u64::MAX` wraps to 0.
+                // A truncation has the id of the last entry that it keeps. If it keeps none, the index in that id is
+                // `u64::MAX`, so the addition wraps to 0, and all entries are removed.
                 RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
                 // Records of the other kinds have no rows.
                 _ => {}
@@ -98,12 +102,12 @@ impl Replay {
     /// Apply a repair: its copy replaces the damaged record of the entry. If that record was not found at all, the copy
     /// is simply added.
     fn repair(&mut self, row: &SealRow) {
-        // If this line adds the copy, the id and the position equal those of `row`, and neither branch below applies.
         let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
+        let was_just_added = entry.position == row.position;
         if entry.id != row.id {
             // The log holds another entry at this index, so the copy is of no use.
             self.dead.push(row.position);
-        } else if entry.position != row.position {
+        } else if !was_just_added {
             let damaged = std::mem::replace(&mut entry.position, row.position);
             self.dead.push(damaged);
         }
@@ -198,6 +202,7 @@ impl Replay {
         };
         if new_purge_point.is_some() {
             recorded.purged = new_purge_point;
+            // If the snapshot is ahead of the log, no entry is left, and the log continues after the snapshot.
             recorded.last = later(recorded.last, new_purge_point);
         }
         Ok((self.build(recorded), new_purge_point))
@@ -262,8 +267,8 @@ impl Replay {
             }
         }
 
-        // An import replaces the purged body with its index, and `set_body` adds that body to `index.dead`. So the
-        // imports are added after the entries, and after `index.dead` is set.
+        // The imports come last, because an import replaces a purged body with the same log index. `set_body` adds the
+        // replaced body to `index.dead`, so that list must be assigned first.
         index.dead = self.dead;
         for (log_index, position) in self.imports {
             index.set_body(log_index, BodyPosition { kind: RecordKind::Import, position });

@@ -2,8 +2,8 @@
 //! missing, so no node may run on the result.
 //!
 //! For example, the newest intact Raft snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
-//! entries 41 to 44, and those bodies of the entries up to 44 that can be found. The later entries are reported as
-//! unusable.
+//! entries 41 to 44, and those bodies of the entries up to 44 that can be found. The entries from 46 on are reported as
+//! unusable even if they are intact, because each command depends on the state that all earlier entries have left.
 //!
 //! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), which keeps all writes in memory. So the code
 //! here can extend and create segments without changing a file.
@@ -65,8 +65,8 @@ pub fn salvage(
     Ok((Memory::new(index, segments, sequence, options), tail))
 }
 
-/// Open a segment and replay its readable records. If it does not open, add the error to `damage`, and try again in
-/// case the file was only truncated.
+/// Open a segment and replay its readable records. If it does not open, the error is added to `damage`. One cause is a
+/// file that is shorter than its header says, so a second attempt follows after the length is restored.
 fn salvage_segment(
     disk: &dyn Disk,
     sequence: u32,

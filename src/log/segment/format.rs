@@ -37,16 +37,18 @@
 //! 4 KiB, so that a hole can be punched in its place.
 //!
 //! A segment may contain bytes that only look like records: the file may be reused from an older segment, and a user
-//! may store a copy of a segment in keelfs. So, as in SQLite's WAL, each new segment has another random *salt*, which
-//! is part of the checksum of each record header. Such foreign records then have wrong checksums.
+//! may store a copy of a segment in keelfs. So, as in SQLite's WAL, each new segment has another random *salt*. The
+//! checksum of a record header covers the salt and the record's offset. A record from another segment, or from another
+//! place in the same segment, then has a wrong checksum.
 //!
 //! Two fields of a record tell recovery about the records before it. For example, the record at offset 4096 is damaged:
 //!
 //! * If a later record has `durable` 8192, the damaged record was synced. So the disk has corrupted it, and it is not
 //!   merely a write that a crash interrupted. `durable` is an offset and not a log index. So it works for all kinds of
 //!   records, also for votes, and also if the damaged header no longer shows its index.
-//! * Each record counts the *control records* up to itself: votes, truncations, purges, and State and Seal records. If
-//!   the count has not risen across the damaged range, that range held none of these.
+//! * A peer can replace a lost entry, but not a lost *control record*: a vote, a truncation, a purge, or a State or
+//!   Seal record. So each header counts the control records up to itself. If the record before the damage and the entry
+//!   after it both have the count 3, the damaged range held no control record.
 
 use std::ops::Range;
 
@@ -83,8 +85,8 @@ pub enum RecordKind {
     Entry = 1,
     /// A body without its entry: a copy from a peer, or a body that compaction has moved.
     Import = 2,
-    /// A *mark*: how far the log is known to be committed. A mark that is written after a sync also shows, in its
-    /// header, how far the segment is durable.
+    /// A *mark*: how far the log is known to be committed. The writer also appends a mark if no other record follows a
+    /// sync, so that the field `durable` of some header says how far that sync went.
     Mark = 3,
     /// The node's Raft vote, which replaces the previous one.
     Vote = 4,

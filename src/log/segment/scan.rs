@@ -52,8 +52,9 @@ pub struct Scan {
     pub sealed: bool,
     /// The bytes at `end` begin like a record of this segment, but are not a valid record.
     pub torn: bool,
-    /// The end of all bytes that were found written. It equals `end`, unless the Seal record or a torn record begins at
-    /// `end`: then it is the end of that record, if the record's header shows a length that fits in the segment.
+    /// The end of all bytes that were found written, up to which recovery overwrites what it removes. If the Seal
+    /// record begins at `end`, or a torn record whose length fits in the segment, this is the end of that record. In
+    /// all other cases it equals `end`.
     pub used_end: u64,
     /// The largest [`RecordHeader::durable`] of all records: the segment was certainly synced up to this offset.
     pub durable: u64,
@@ -114,7 +115,8 @@ fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<Scanne
         return Ok(Some(record));
     }
     let Some(next) = window.search(scan.end + RECORD_ALIGN)? else { return Ok(None) };
-    // The count in a header includes that record itself.
+    // The count in a header includes its own record. So if `next` is a control record, subtract it, to get the count at
+    // the end of the gap.
     let controls_before_next = next.header.controls.saturating_sub(next.header.kind.is_control() as u32);
     scan.gaps.push(Gap { at: scan.end, records_before: scan.records.len(), controls_before_next });
     Ok(Some(next))

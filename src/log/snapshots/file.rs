@@ -25,8 +25,9 @@
 //! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
 //! removed.
 //!
-//! Before a caller gets the items of a snapshot, the whole file is verified. So the file is read twice, the second time
-//! usually from the page cache.
+//! A crash just before that removal leaves an older snapshot, which is used if the newest one is damaged. That choice
+//! must be made before the caller gets the first item, so [`open_newest`] first verifies the whole file. The file is
+//! therefore read twice, the second time usually from the page cache.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -279,8 +280,8 @@ pub fn open_newest(disk: &dyn Disk) -> Result<NewestSnapshot, StorageError> {
     Ok(NewestSnapshot { reader: None, skipped_damage })
 }
 
-/// Open the newest snapshot file, and read only its header and its meta. The caller can then verify what is really on
-/// the disk, because all reads bypass the page cache.
+/// Open the newest snapshot file, damaged or not, for a caller that looks for damage with [`SnapshotReader::verify`].
+/// Only the header and the meta are checked here. All reads bypass the page cache, which could hide damage on the disk.
 pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let Some(name) = names.iter().rfind(|name| is_snapshot(name)) else { return Ok(None) };

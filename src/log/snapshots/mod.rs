@@ -5,10 +5,11 @@
 //! node writes a snapshot at entry 1000, and then purges its log up to 1000. Its next start loads the snapshot, and
 //! replays the entries from 1001 on. So a valid snapshot must always cover the *purge point*, the last purged entry.
 //!
-//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). The *snapshot
-//! lock* is held while a snapshot is published or opened, and while the node writes one of its own, which takes long.
-//! Raft needs the id of the newest snapshot while it applies entries, and must not wait then. So that id is cached
-//! under a separate lock.
+//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). Publishing
+//! also removes the older snapshots, one of which another thread may have listed and be about to open. So both
+//! publishing and opening hold the *snapshot lock*. A node that writes a snapshot of its own state holds that lock for
+//! the whole write, which takes long. Raft needs the id of the newest snapshot while it applies entries, and must not
+//! wait then. So that id is cached under a separate lock.
 
 pub mod file;
 
@@ -119,8 +120,9 @@ impl Log {
         let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
 
-        // Cache the id only if no newer snapshot was skipped as damaged. Otherwise `newest_snapshot` must keep calling
-        // this function, which reports the damage if the older snapshot does not cover the purge point.
+        // Suppose that snapshot 2000 was skipped as damaged, snapshot 1000 was opened, and the log is purged up to
+        // 2000. If the id of snapshot 1000 were cached, `newest_snapshot` would return it without the check below, and
+        // hide the loss. So the id is cached only if no snapshot was skipped.
         *self.runner.newest_snapshot.lock() = match &opened {
             Ok(NewestSnapshot { reader: Some(reader), skipped_damage: None }) => Some(reader.id()),
             _ => None,
@@ -140,8 +142,10 @@ impl Log {
     }
 
     /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
-    /// snapshot; 0 if there is neither. The snapshot may be ahead of the log if the process ended before it recorded
-    /// the purge. A snapshot that cannot be read does not count.
+    /// snapshot; 0 if there is neither. A snapshot that cannot be read does not count.
+    ///
+    /// A node that lags publishes a snapshot from another node, and then purges its log up to that snapshot. If the
+    /// process ends between these two steps, the snapshot is ahead of the log.
     pub fn highest_index(&self) -> u64 {
         let snapshot_end = match self.newest_snapshot() {
             Ok(Some(snapshot)) => Some(snapshot.last.index),
