@@ -181,7 +181,8 @@ impl Log {
     /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
     pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
         let disk = Arc::new(disk);
-        // Recovery keeps a copy of each torn write that it cuts off, so a new copy reveals a torn write.
+        // Recovery saves a torn write in a file whose name is the position of that write. Such copies from earlier
+        // starts may exist already, so only a change of the highest position shows that this recovery has cut one off.
         let newest_torn_copy =
             || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
         let copy_before = newest_torn_copy();
@@ -282,8 +283,9 @@ impl Log {
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
-        // Only an idle writer waits without a time limit; any other finds the new value by itself. The append of an
-        // entry has woken the writer already, and a second wake-up for each entry would take time from other work.
+        // A writer that is busy, or waits for its short delay, will read the new value by itself. That is the usual
+        // case, and a needless wake-up for each entry would take time from other work. Only an idle writer would sleep
+        // on until the next job.
         if memory.is_writer_idle {
             self.shared.wake();
         }
@@ -309,16 +311,21 @@ impl Log {
     /// `upto` may be after the last entry, when a snapshot was installed: then the log is empty and continues after
     /// `upto`.
     ///
-    /// If the log does not hold the entry `upto`, the snapshot came from another node, whose log may differ from this
-    /// one. Then only the entries that are known to be committed are certainly right. The later entries are truncated
-    /// first, so that their bodies are not kept.
+    /// A snapshot from another node may contradict this log. For example:
+    ///
+    /// 1. This log ends with entry 42, and knows that 41 is committed.
+    /// 2. A new leader commits another entry 42, and later sends a snapshot up to entry 50.
+    /// 3. A plain purge up to 50 would keep this log's body 42, and files would read it in place of the committed body.
+    ///
+    /// So if the log does not hold the entry `upto`, all entries that are not known to be committed are truncated
+    /// first, together with their bodies.
     pub fn purge(&self, upto: EntryId, done: Done) {
         self.shared.submit(done, |memory| {
             if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
                 return Ok(());
             }
 
-            // An index before the first entry has no id to compare, and does not count as lacking.
+            // `upto` can precede the first entry only after `begin_at`. Such a purge contradicts no entry of the log.
             let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
             if lacks_upto {
                 // Keep the entries that are both committed and durable.
@@ -371,8 +378,8 @@ impl Log {
         self.shared.cached_body(index, offset, length)
     }
 
-    /// Whether the body of this entry is stored. A reclaim leaves no record, so after a restart this may be true again
-    /// for a reclaimed body, until the next [`Log::reclaim`]. Reading a body whose space was freed returns `NoBody`.
+    /// Whether the log lists a body for this entry. A reclaim is not recorded on disk, so a restart may list a
+    /// reclaimed body again, until the next [`Log::reclaim`]. If its space was freed, reading it returns `NoBody`.
     pub fn has_body(&self, index: u64) -> bool {
         self.shared.has_body(index)
     }

@@ -63,8 +63,8 @@ impl Log {
         if durable {
             file.sync_data()?;
         }
-        // The name of a new file is synced even without `durable`. A later durable write finds the file, and syncs only
-        // the content.
+        // Only the write that creates the file syncs its name. It must do so even without `durable`, or a power failure
+        // could lose the whole file after a later write that was meant to be durable.
         if is_new {
             disk.sync_dir()?;
         }

@@ -3,7 +3,8 @@
 //! A user who deletes files on a full disk needs space first: the deletion is a log entry, and an election needs votes.
 //! So the log holds a *reserve* of *spares*: files of the size of a segment, whose blocks are allocated, so that no
 //! other program can take them. Each new segment is made from a spare, and [`Log::replenish`](super::Log::replenish)
-//! creates new spares while the disk has space.
+//! creates new spares while the disk has space. The file of a segment that is no longer needed can be *recycled* as a
+//! spare too.
 //!
 //! Other files of the log may use the reserve too: a Raft snapshot, and the copy that recovery keeps of an interrupted
 //! write. If writing such a file finds the disk full, the log deletes a spare and tries again. It never deletes the
@@ -26,7 +27,7 @@ use super::error::{StorageError, is_full};
 use super::memory::queue::{Memory, Shared};
 use parking_lot::MutexGuard;
 
-/// Minimum number of spares: one for entries that free space, and one for votes.
+/// Minimum number of spares. Only votes and entries without bodies, such as deletions, are meant to use the last one.
 const RESERVE_SEGMENTS: u64 = 2;
 /// A spare is created only if a 16th of a segment then stays free, as headroom for the file system itself.
 const HEADROOM_DIVISOR: u64 = 16;
@@ -61,24 +62,24 @@ struct UnusedSpace {
     /// Free bytes of the disk.
     disk_bytes: u64,
     /// The number of spares, including those that the writer is turning into segments.
-    segments: u64,
+    spares: u64,
     /// Free bytes of the *active* segment, to which the writer appends.
     active_bytes: u64,
 }
 
-/// The state of the spares at one moment. A measurement of the disk's free bytes is valid only together with it.
+/// The state of the spares at one moment. [`Shared::unused_space`] compares two of these to notice a change.
 #[derive(PartialEq)]
 struct SpareCount {
     /// The number of spares, including those that the writer is turning into segments.
-    segments: u64,
+    spares: u64,
     /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
     free_before_spare: Option<u64>,
 }
 
 impl SpareCount {
     fn of(memory: &Memory) -> SpareCount {
-        let segments = memory.spares.len() as u64 + memory.segments_in_progress;
-        SpareCount { segments, free_before_spare: memory.free_before_spare }
+        let spares = memory.spares.len() as u64 + memory.segments_in_progress;
+        SpareCount { spares, free_before_spare: memory.free_before_spare }
     }
 }
 
@@ -158,12 +159,13 @@ impl Shared {
 
         // A segment is allocated as a whole, so free bytes count only as far as they make whole segments.
         let new_segments = disk_bytes.saturating_sub(segment_bytes / HEADROOM_DIVISOR) / segment_bytes;
-        let segments = new_segments + unused.segments;
-        let all = segments * segment_bytes + unused.active_bytes;
+        let empty_segments = new_segments + unused.spares;
+        let all = empty_segments * segment_bytes + unused.active_bytes;
 
         let reserve_bytes = self.spares_wanted() as u64 * segment_bytes;
-        // The last unused segment is kept for votes. If none is left, the rest of the active segment is kept instead.
-        let with_reserve = if segments == 0 { 0 } else { all - segment_bytes };
+        // `with_reserve` excludes the reserve's last segment. If no empty segment is left, the active segment is that
+        // last segment, so its free bytes are excluded.
+        let with_reserve = if empty_segments == 0 { 0 } else { all - segment_bytes };
         FreeSpace { free: all.saturating_sub(reserve_bytes), with_reserve, all }
     }
 
@@ -185,12 +187,14 @@ impl Shared {
                 continue;
             }
 
-            // A spare that is being allocated is not among `segments` yet, but has already taken an unknown part of a
-            // segment from the disk. Give back a whole segment, but claim no more than was free before the allocation.
+            // A spare that is being allocated is not among `spares` yet, so its space must still count as free bytes.
+            // But the allocation has already taken an unknown amount from the disk, at most one segment. For example,
+            // 100 MiB were free before the allocation, and 70 MiB are now. Adding a segment of 64 MiB gives too much,
+            // so the result is limited to the earlier 100 MiB.
             if let Some(free_before_spare) = after.free_before_spare {
                 disk_bytes = free_before_spare.min(disk_bytes + self.options.segment_bytes);
             }
-            return UnusedSpace { disk_bytes, segments: after.segments, active_bytes: memory.active_free_bytes };
+            return UnusedSpace { disk_bytes, spares: after.spares, active_bytes: memory.active_free_bytes };
         }
     }
 

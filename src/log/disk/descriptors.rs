@@ -47,8 +47,8 @@ pub struct Descriptor {
 
 enum Handle {
     Open(Arc<File>),
-    /// The file is opened at `path` on demand. `file` is the result of the last such opening. It stays valid while the
-    /// pool or a running read holds the descriptor.
+    /// The file is opened at `path` on demand. `file` refers to the descriptor that was opened last. That descriptor
+    /// closes as soon as neither the pool nor a running read holds it.
     Released {
         path: PathBuf,
         file: Weak<File>,

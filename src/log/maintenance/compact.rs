@@ -36,15 +36,15 @@ use keelfs_base::limits::BODY_BYTES_MAX;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
 /// Bytes that are read and queued at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-/// A segment is compacted only if at least a 256th of it is dead.
+/// Less than a 256th of a segment is never worth freeing, however few bytes are live.
 const GAIN_DIVISOR: u64 = 256;
 /// The disk is nearly full if it has space for fewer segments than this.
 const NEARLY_FULL_SEGMENTS: u64 = 2;
 /// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
 const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
-/// On a nearly full disk, that dead eighth must also amount to this many bytes. The reason is the unused end of a
-/// segment, where the next record did not fit, and which counts as dead too. Compacting a segment for that end would
-/// gain nothing, because new segments have such an end as well.
+/// On a nearly full disk, that dead eighth must also amount to this many bytes, which matters for small segments. Each
+/// segment ends with empty space, where the next record did not fit. That space counts as dead, but compaction cannot
+/// gain it, because new segments end in the same way. It is at most about one largest body, well below this limit.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
@@ -90,8 +90,8 @@ impl Log {
                 other => other?,
             }
 
-            // On a full disk, remove the emptied segment right away. Its file can be reused for the reserve only if
-            // nothing else refers to the segment, so drop this reference first.
+            // On a full disk, the next candidate may need the space of the emptied segment, so remove that segment now.
+            // Its file can be reused for the reserve only if nothing else refers to the segment, hence the `drop`.
             drop(segment);
             let is_disk_full = self.shared.free_space().free == 0;
             if is_disk_full {
@@ -139,22 +139,23 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 impl Shared {
     /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
     ///
-    /// The log has a reserve of a few segments for a full disk, and keeps the last of them for votes. If compaction
-    /// filled that last segment, it might be unable to replace it: the compacted segment has holes, so its removal may
-    /// free less than a whole segment. So compaction must leave a part of the reserve's last segment free.
+    /// The log has a reserve of a few empty segments for a full disk. Votes depend on the *last resort*: the last of
+    /// these segments, also after the writer has begun to fill it. Compaction must not use up the last resort, because
+    /// it may not win a whole segment back. If the compacted segment has holes, its removal frees fewer bytes than a
+    /// new segment needs.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;
         let active_free_bytes = self.memory.lock().active_free_bytes;
         let needed = live_bytes + live_bytes / 4;
 
-        // `with_reserve` is all space except for the reserve's last segment.
-        let fits_before_last_segment = needed <= space.with_reserve;
-        // The segment to which the writer appends may be that last segment, so a quarter of it must stay free.
+        // `with_reserve` is all space for entries except for the last resort.
+        let avoids_last_resort = needed <= space.with_reserve;
+        // The segment to which the writer appends may be the last resort, so a quarter of it must stay free.
         let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
-        // The last segment is still unused, and compaction takes at most a quarter of it.
-        let takes_little_of_last_segment = needed <= segment_bytes / 4 && space.all >= segment_bytes;
-        fits_before_last_segment || fits_well_in_active_segment || takes_little_of_last_segment
+        // `all` includes the last resort. While that is still empty, compaction may take a quarter of it.
+        let takes_little_of_last_resort = needed <= segment_bytes / 4 && space.all >= segment_bytes;
+        avoids_last_resort || fits_well_in_active_segment || takes_little_of_last_resort
     }
 
     /// Read and verify the body of this record. `None` unless the body is live, which it is as long as the log's index
@@ -192,8 +193,8 @@ impl Shared {
         // One more than the highest entry index in the segments that the loop has passed.
         let mut older_end = 0;
         for (sequence, segment) in memory.segments.iter().filter(|(_, segment)| unused.contains(segment)) {
-            // A segment that truncates entries of older segments must outlive them, or a restart would find those
-            // entries again. While they exist, compacting this segment frees nothing.
+            // Suppose that segment 7 holds entry 42, and segment 8 the record that truncates this entry. Segment 8 must
+            // stay as long as segment 7 does, or a restart would find entry 42 again. So compacting 8 frees nothing.
             let is_removable = !segment.bounds.truncates_below(older_end);
             older_end = older_end.max(segment.bounds.entries_end());
 

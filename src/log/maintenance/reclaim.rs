@@ -8,10 +8,18 @@
 //! removes the body from the log's index in memory. It then punches a hole in the body's place, or removes the whole
 //! segment if nothing else in it is needed. Only large bodies get holes; compaction frees the space of small ones.
 //!
-//! A crash may undo a purge or a truncation that is not durable yet, and then the log needs those bodies again. So a
-//! reclaim first notes what it may free, in a [`Cutoff`]. It then waits until everything that was queued for the writer
-//! at that moment is durable, and only then frees space. The work runs in the thread of the caller. It holds the lock
-//! of [`Memory`], which appends need too, only for a limited number of bodies at a time.
+//! The body of a *truncated* entry, which Raft has removed from the end of the log, is dead too.
+//!
+//! A purge or a truncation takes effect in memory at once, but its record is only queued for the writer. Freeing space
+//! before that record is durable would damage the log:
+//!
+//! 1. Entry 41 is purged in memory, and its body is dead.
+//! 2. A hole is punched in the place of that body.
+//! 3. A crash loses the record of the purge. Entry 41 is in the Raft log again, but its body is gone.
+//!
+//! So a reclaim first notes what it may free, in a [`Cutoff`]. It then waits until everything that was queued at that
+//! moment is durable, and only then frees space. The work runs in the thread of the caller. It holds the lock of
+//! [`Memory`], which appends need too, only for a limited number of bodies at a time.
 //!
 //! No record says where holes are. If a large body fails its checksums and reads as zeros, it counts as reclaimed.
 
@@ -35,6 +43,7 @@ struct Cutoff {
     /// The segments that hold no entry of the Raft log.
     unused: UnusedSegments,
     /// The sequence number of the *active* segment, to which the writer appends. Holes are punched only in older ones.
+    /// Recovery verifies the last bodies of the active segment, and would take a hole there for an interrupted write.
     active: u32,
     /// The bodies that were known to be dead already, such as those of truncated entries.
     dead: Vec<Position>,
@@ -145,9 +154,9 @@ impl Shared {
 
     /// Remove the bodies that `is_live` rejects from the index, and return their positions.
     ///
-    /// The positions are not collected in the shared list `index.dead`. Since the cutoff, other threads may have added
-    /// bodies to that list whose truncation or replacement is not durable yet, and those must wait for the next
-    /// reclaim.
+    /// Dead bodies usually go to the list `index.dead`, but this reclaim cannot take that list a second time. Since the
+    /// cutoff, other threads may have added bodies whose truncation or replacement is not durable yet, and those must
+    /// wait for the next reclaim.
     fn take_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
         let mut positions = Vec::new();
         let mut from = 0;

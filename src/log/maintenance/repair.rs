@@ -5,8 +5,10 @@
 //! [`Log::accepts_body`], and stores it with [`Log::import_body`].
 //!
 //! A damaged record is never changed. The copy is appended to the log: a body alone as an *import*, and a whole entry
-//! that is still in the Raft log as a Repair record. So one log index can have two records: its entry, and an import.
-//! A *purged* entry, which has left the Raft log, has only one: either its original record or an import.
+//! that is still in the Raft log as a Repair record, which takes the place of the damaged record.
+//!
+//! An import has no command, so an entry of the Raft log needs its own record too, and then has two records. A *purged*
+//! entry, which has left the Raft log, needs only its body. So it has one record: the import, or else the original.
 //!
 //! A copy is accepted only if it matches what this node still knows: the id of the entry, its lengths, and its
 //! checksums. The checksums are in the *head* at the start of the damaged record, so they count only if that is intact.
@@ -54,21 +56,25 @@ impl Log {
     /// readable. If this node has no record of that index, there is nothing to compare, and any body is accepted.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
         let records = self.shared.stored_records(index)?;
-        // If there are both an entry and an import, the body is compared only with the import: the last record.
+        // If there are both an entry and an import, the import is the last record, and decides. An import is always the
+        // committed body, whereas the entry may be one that was never committed.
         Ok(records.last().is_none_or(|record| record.accepts(index, None, body)))
     }
 
     /// Whether `entry` is a copy of the entry that the Raft log holds at the same index: id and lengths match, and so
     /// do the checksums if they are readable.
     pub fn accepts_entry(&self, entry: &Entry) -> Result<bool, StorageError> {
-        let Some(id) = self.entry_id(entry.id.index) else { return Ok(false) };
+        let index = entry.id.index;
+        if self.entry_id(index).is_none() {
+            return Ok(false);
+        }
         let Body::Bytes(body) = &entry.body else { return Ok(false) };
-        let records = self.shared.stored_records(id.index)?;
+        let records = self.shared.stored_records(index)?;
         // The record of the entry comes first. It is absent if the entry is purged, or not written yet.
         let Some(record) = records.first().filter(|record| record.id == Some(entry.id)) else { return Ok(false) };
 
         let has_command_length = record.position.command_bytes as usize == entry.command.len();
-        Ok(has_command_length && record.accepts(id.index, Some(&entry.command), body))
+        Ok(has_command_length && record.accepts(index, Some(&entry.command), body))
     }
 
     /// Replace a damaged entry of the Raft log with an intact copy, which is readable at once and durable when `done`
@@ -144,7 +150,7 @@ impl Shared {
         }
     }
 
-    /// Whether the index still has the entry or the body with this index at this position.
+    /// Whether the log still uses the record at `position` for entry `index`, or for the body of that entry.
     fn is_stored_at(&self, index: u64, position: &Position) -> bool {
         let memory = self.memory.lock();
         let in_log = memory.index.slot(index).is_some_and(|slot| slot.position == *position);

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Memory per entry in addition to its bytes: a slot in the map and two handles. Measured with entries of 170 bytes.
+/// Memory per entry in addition to its command and body: its place in the map, and the bookkeeping of two `Bytes`.
+/// Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
 /// The limit of entries. Without it, very many entries with little or no data would stay until they reach the limit of
 /// bytes, although they are rarely read again.
@@ -16,8 +17,8 @@ const ENTRIES_MAX: usize = 32_768;
 
 /// The bytes of one entry.
 pub struct CachedEntry {
-    /// A number that identifies the append. An entry that replaces a truncated one has the same index, but another
-    /// serial.
+    /// A number that identifies the append. While the writer syncs entry 42, a new leader may replace that entry with
+    /// another entry 42. The serials differ, so the end of that sync does not mark the new entry as durable.
     pub serial: u64,
     pub command: Bytes,
     pub body: Bytes,

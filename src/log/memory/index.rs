@@ -6,12 +6,14 @@
 //! slot of 43 and the body of 41.
 //!
 //! An *import* is a body that is stored without its entry, such as a copy from a peer. Imports are always in the map of
-//! bodies. That holds even if an entry with the same index has a slot, because a truncation may remove that slot, and
-//! the import must stay.
+//! bodies, even if an entry with the same index has a slot. For example, a follower has an entry 42 that was never
+//! committed. To install a Raft snapshot, it imports the body of the committed entry 42. Its own entry 42 is then
+//! truncated, which removes the slot, but must not remove the import.
 //!
 //! An entry or an import enters the index when it is queued, with an *unwritten* position, which the writer fills in
-//! later. The bodies in the index count as *live*. A written body that is truncated or replaced is *dead*: it goes to
-//! the list [`Index::dead`], so that its space is freed later.
+//! later. A written body that is truncated or replaced is *dead*: it goes to the list [`Index::dead`], so that its
+//! space is freed later. The index does not know which bodies files use, so it counts each body in the map as *live*
+//! until a caller removes that body.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,7 +53,7 @@ pub struct LiveBodies {
 ///
 /// * `slots[i]` is entry `first + i`; the log has no holes.
 /// * `first` is greater than the index of `purged`.
-/// * An unwritten position belongs to a queued record, whose bytes are in the cache or among the queued imports.
+/// * An unwritten position belongs to a queued record. Reads find its bytes in [`Memory`](super::queue::Memory).
 /// * `live_by_segment[s]` counts those written bodies in `bodies` that are in segment `s`.
 #[derive(Default)]
 pub struct Index {
@@ -133,8 +135,8 @@ impl Index {
         // After the installation of a Raft snapshot, `upto` may be beyond the last slot.
         self.first = self.first.max(upto.index + 1);
         self.purged = Some(upto);
-        // A ring buffer cycles through all of its capacity, so all of its memory stays resident. Shrink it, or it would
-        // keep the size of the longest log so far.
+        // `slots` is a ring buffer: as entries come and go, even a short log touches every page of its capacity.
+        // Without shrinking, it would occupy as much RAM as the longest log so far.
         self.slots.shrink_to(2 * self.slots.len());
     }
 

@@ -17,8 +17,9 @@
 //! write, and is cut off together with entry 46. Entry 44 is intact, but may exist only in the page cache, so it is
 //! written again and synced.
 //!
-//! The segment is written only after its gaps and its end have been checked, so that a cut never removes a record that
-//! is known to be acknowledged.
+//! Some damage may hide acknowledged records that nothing can replace: a gap that held a vote, a gap at the end of the
+//! log that no other node can fill, or an end that the disk cannot read. Then the log does not open. These cases are
+//! checked before the first write, so that they leave the segment unchanged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -82,10 +83,11 @@ pub fn open_tail(
         recorded.last = Some(entry.id);
     }
 
-    // The writer continues the count of control records (votes, truncations and the like) and the proven offset. Both
-    // are taken from the remaining records only, because the records that were cut off are gone from the disk.
-    // The default of 1 stands for the State record, which is the first control record of every segment.
+    // Each header counts the segment's control records (votes, truncations and the like), and the writer continues that
+    // count. The State record is the first of them, hence the default of 1.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
+    // The proof of `proven` may have been in a record that was cut off. The writer must know what the remaining records
+    // prove, so that it writes the missing proof again.
     let durable = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
     let still_proven = durable.max(state.position.end());
     Ok((Tail { segment, end: scan.end, proven: still_proven, controls, rows, recorded }, fetched))
@@ -153,8 +155,8 @@ fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<boo
 /// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap
 /// exactly.
 ///
-/// The gap may have held other entries that happen to have the same length. Then nothing is lost either: the fetched
-/// entries are the committed ones at these indexes, so the others were never committed.
+/// An exact fit does not prove that the gap held the fetched entries: it may have held different entries of the same
+/// length. That is harmless. Only one entry is committed at each index, so the lost entries were then never committed.
 fn fetch_gap(
     segment: &Segment,
     scan: &Scan,
@@ -191,8 +193,8 @@ fn fetch_gap(
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
     let next = last.map_or(0, |last| last.index + 1);
-    // `fetch` expects a range with one neighbour on each side of the missing entries. Here only the earlier neighbour
-    // is used: it is compared with `last`.
+    // `fetch` takes the first and the last index of a range for neighbours, which are wanted only for comparison, and
+    // keeps asking until it has the entries between them. So the range is `next` with one index on each side.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
     if let Some(last) = last {
@@ -211,8 +213,9 @@ fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchE
 /// Whether a gap held only one copy of earlier data, so that no new entry is lost. Such a copy is an Import record,
 /// with the body of an entry, or a Repair record.
 ///
-/// The header of the record is damaged, so no single field is reliable. It is believed if four fields all fit: the kind
-/// is that of a copy, the index is that of an earlier entry, and the two lengths fill the gap exactly.
+/// The header at the start of the gap is damaged, so no single field is reliable. But its fields are trusted if four of
+/// them agree: the kind is that of a copy, the index is that of an earlier entry, and the lengths of command and body
+/// fill the gap exactly.
 fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     // The header cannot be decoded, so its fields are read by their offsets in `segment::format`.
     let head = segment.read_or_zeros(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
@@ -259,8 +262,8 @@ fn check_end_is_readable(segment: &Segment, scan: &Scan, torn_at: Option<u64>) -
         // The cut would be in the middle of an unreadable piece. Such a piece can only be overwritten as a whole, which
         // would also remove the records before the cut.
         Some(at) if !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(at) => at,
-        // With or without a torn write: an unreadable piece behind the last valid record may have held further,
-        // acknowledged records.
+        // An unreadable piece behind the last valid record may have held acknowledged records. Their headers may also
+        // have proven that what now looks like a torn write was durable. So this is an error with any `torn_at`.
         _ if scan.is_unreadable(scan.end) => scan.end,
         _ => return Ok(()),
     };

@@ -2,8 +2,9 @@
 //!
 //! A segment is a preallocated file with a sequence of records ([`mod@format`]). Its number is called its *sequence*.
 //! The writer appends to the newest segment. When that is full, the writer [*seals*](seal) it: it adds a Seal record,
-//! a table of contents with one *row* for each entry. A caller finds the [`Position`] of a record in the log's index in
-//! memory, and reads the record here.
+//! a table of contents. That has one *row* for each record that stores an entry or a body, or that *truncates* the Raft
+//! log: removes entries from its end. A caller finds the [`Position`] of a record in the log's index in memory, and
+//! reads the record here.
 //!
 //! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
 //! fetches the record's *head* (its header and its table of checksums) and the 16 KiB block with those bytes. It checks
@@ -97,8 +98,8 @@ impl ReadAhead {
 
 /// The highest entry in a segment, and the lowest index from which a record in the segment truncates the Raft log.
 ///
-/// This orders the removal of segments. A segment with a truncation must outlive the older segments that hold the
-/// truncated entries, or a restart would find those entries again.
+/// These bounds order the removal of segments. For example, segment 7 holds entry 42, and segment 8 truncates the log
+/// from 42 on. If segment 8 were removed before segment 7, a restart would find entry 42 again.
 pub struct IndexBounds {
     /// One more than the highest index of an entry; 0 without entries.
     entries_end: AtomicU64,
@@ -115,7 +116,8 @@ impl Default for IndexBounds {
 impl IndexBounds {
     /// Widen the bounds for a record of the segment.
     pub fn add(&self, row: &SealRow) {
-        // A truncation names the last entry that it keeps. If it keeps none, its index is `u64::MAX`, and `next` is 0.
+        // The row of a truncation names the last entry that stays, so `next` is the first truncated index. If no entry
+        // stays, the row has the index `u64::MAX`, which wraps to 0.
         let next = row.id.index.wrapping_add(1);
         match row.kind {
             RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
@@ -138,7 +140,8 @@ impl IndexBounds {
         self.truncates_below(u64::MAX)
     }
 
-    /// Whether the segment truncates entries of older segments, whose indexes are all below `older_end`.
+    /// Whether the segment truncates from an index below `older_end`. The caller passes the highest
+    /// [`entries_end`](Self::entries_end) of some older segments, to learn whether the truncation may affect them.
     pub fn truncates_below(&self, older_end: u64) -> bool {
         self.truncated_from.load(Ordering::Relaxed) < older_end
     }
@@ -157,7 +160,7 @@ impl Segment {
             // The name still refers to this file, but the file may have been truncated.
             Ok(true) => self.loss_by_length(self.file.length()),
             Ok(false) => Ok(Some("was replaced by another file")),
-            // If the name is not found, the file was deleted. `loss_by_length` interprets that error too.
+            // `loss_by_length` reports `NotFound` as a deleted file, and passes other errors on.
             Err(error) => self.loss_by_length(Err(error)),
         }
     }

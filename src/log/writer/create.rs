@@ -91,8 +91,10 @@ fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Resul
     Ok((disk.create(&temporary)?, temporary))
 }
 
-/// The *salt* of a segment: a random number in all its checksums, which makes old records in a reused file invalid. It
-/// is derived from [`Options::seed`] with the finalizer of splitmix64.
+/// The *salt* of a segment: a random number that enters the checksum of each record header. A spare may be the file of
+/// a removed segment, and still contain its records. Under the new salt, those records have wrong checksums.
+///
+/// The salt is derived from [`Options::seed`] with the finalizer of splitmix64.
 fn salt(seed: u64, sequence: u32) -> u64 {
     let mut x = seed.wrapping_add((sequence as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

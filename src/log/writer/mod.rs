@@ -59,7 +59,8 @@ pub struct Writer {
     /// The written records prove that everything below this offset is durable.
     proven: u64,
     /// The number of *control records* in the segment: votes, truncations, purges, and State and Seal records. Each
-    /// record stores this count, so that recovery notices the loss of a control record.
+    /// record stores this count, so that recovery can tell whether a damaged range held a control record. Other nodes
+    /// can replace a lost entry, but not a lost vote.
     controls: u32,
     /// The table of contents so far, for the Seal record of the segment.
     rows: Vec<SealRow>,
@@ -221,8 +222,8 @@ impl Writer {
                 Ok(None)
             }
             Job::Truncate { last } => {
-                // The record's data names the last remaining entry. But for a sealed segment, recovery reads only the
-                // table of contents, which has the id of each record and not its data. So the id names that entry too.
+                // `last` is stored twice: as the record's data, and as its id. Recovery needs the id for a sealed
+                // segment, where it reads only the table of contents, which has the ids of records but not their data.
                 let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
                 self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
                 self.recorded.last = last;
@@ -303,7 +304,7 @@ impl Writer {
         if bytes > 0 {
             let from = self.end - bytes as u64;
             self.segment.file.write_at(from, &mut slices).map_err(|e| self.segment.io("write", e))?;
-            // These records carry the value of `synced` in their headers.
+            // The header of each record that was just written contains `synced`, and so proves the last sync.
             self.proven = self.synced;
         }
         drop(slices);
@@ -422,7 +423,8 @@ impl Writer {
         // Entries stay in the cache at least until they are durable, so it may be over its limit.
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
-        // The index now knows all written records. The next batch begins in this segment.
+        // The index now knows all written records, and the next batch begins in this segment. A reclaim may remove only
+        // older segments, because it learns from the index which records are needed.
         memory.batch_segment = self.segment.header.sequence;
         drop(memory);
 
