@@ -13,7 +13,8 @@
 //!
 //! The two directories also exchange their attributes, such as mode, owner and extended attributes.
 //!
-//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth.
+//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth. An
+//! exchange changes only the total of `inner`, because everything stays below `outer`.
 //!
 //! Cost: one log entry moves every name in the two directories, so the number of names is limited. The trees below
 //! those names move along without any work.
@@ -58,13 +59,13 @@ impl State {
             state.add_name(entry, outer, name, inner);
         });
 
-        // The totals were not updated above. Everything is still below `outer`, so only the total of `inner` changes.
-        // The totals exist only while there are quotas.
+        // The totals exist only while there are quotas. They were not updated above, and `inner` now has the old tree.
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, old_tree_total);
         }
-        // With its old attributes, `outer` may have lost the `default-ttl` that made it a folder for temporary files.
-        // Then the deadlines that came from that folder end.
+        // A `default-ttl` can make a directory a folder for temporary files, and has moved with the other attributes.
+        // If `outer` has stopped being a folder, the files that it now contains lose the deadlines that hold only in a
+        // folder. The old tree keeps its deadlines, because `inner` has become its folder.
         if was_folder && !self.is_folder(outer) {
             self.end_folder_deadlines_below(entry, outer);
         }
@@ -158,8 +159,8 @@ impl State {
 }
 
 /// The directory `own` with the attributes of `other`, marked as changed by `entry`. The directory keeps its birth time
-/// and its creator. It also keeps its `rare` fields, which say whether it expires or is ephemeral: `own` may be the
-/// root, which must be neither.
+/// and its creator. It also keeps its deadline and whether it is ephemeral, both among the `rare` fields: `own` may
+/// be the root, which must never be removed.
 fn with_attributes_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
     let mut inode = Inode {
         btime: own.btime,

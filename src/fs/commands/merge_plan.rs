@@ -20,7 +20,8 @@ use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// From this format on, files are compared by their *fingerprints*: hashes of their extents that defragmentation does
-/// not change. So a live file stays even if it is itself the copy of an earlier restore, and was defragmented since.
+/// not change. Earlier formats compare the extents themselves (`have_same_extents`). That comparison can fail for a
+/// live file that is itself the copy of an earlier restore, and was defragmented since: the file is then replaced.
 const FINGERPRINTS_FORMAT: u32 = 13;
 /// The most work of one merge, in the units below. All other changes of the cluster wait while a merge is applied.
 const WORK_MAX: usize = 16_000_000;
@@ -156,9 +157,10 @@ impl State {
     /// Decide for each pair of files whether the live file stays, or the two change places at all their common names.
     fn plan_files(&self, plan: &mut MergePlan, files: BTreeMap<Pair, Vec<PairedName>>) -> Result<(), Refusal> {
         let hidden = Branch::new(&self.derived, plan.top.restored);
-        // The result must have exactly the hard links of the restored tree. A file with several names may be in several
-        // pairs, but one live file can stand in for only one restored file, and the reverse. `matched` has the files of
-        // the pairs whose live file stays.
+        // The result must have exactly the hard links of the restored tree. Suppose that `a` and `b` are names of one
+        // live file, but are two restored files. The live file is then in two pairs, and if it stayed in both, `a` and
+        // `b` would remain linked. The reverse case would leave two files where there must be one. So each file may be
+        // in only one pair whose live file stays. `matched` has the files of those pairs.
         let mut matched = BTreeSet::new();
         for (pair, names) in files {
             let is_unmatched = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
@@ -217,8 +219,8 @@ impl State {
     /// Whether the live file equals its restored copy, and so need not be replaced.
     fn may_stay(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         // A command that runs under `keelfs lock` relies on the files beside the lock file, which the restore may
-        // change. So the lock file is always replaced, which makes `keelfs lock` end its command. The sessions of
-        // `keelfs lock` are those that have chosen their own lifetimes.
+        // change. So the command must end. `keelfs lock` ends its command when its path no longer leads to the file
+        // that it has locked, so that file is always replaced. Only `keelfs lock` gives its session a chosen lifetime.
         let guards_a_command = self.locks.held(file.live).any(|lock| self.lifetimes.contains(&lock.session));
         if guards_a_command {
             return Ok(false);
@@ -250,8 +252,9 @@ impl State {
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
         let mut unchanged = self.trees().take_while(|tree| version(tree) == version(self));
 
-        // Each defragmentation changes a number of the file, its *correction*, and a copy gets the correction of its
-        // source. So equal corrections show in which tree the file was as defragmented as the copy is.
+        // A file has a *correction*, a number that changes each time that the file is defragmented. The copy has taken
+        // over the correction of its source. So the tree in which the live file has that same correction has the live
+        // file with the extents that were copied.
         let correction = self.corrections.get(&file.restored);
         let source = unchanged.find(|tree| tree.corrections.get(&file.live) == correction);
         // If no tree has the file in that form, the copy is compared with the live file as it is now.

@@ -5,10 +5,14 @@
 //! its hold when it reports that it does not have the file open (`KeepAlive`), or when it ends. After the last release,
 //! the inode is deleted, with its extents, attributes and locks.
 //!
-//! Sessions that are opened later are not holders, because they find no name to open. A program may still reach the
-//! inode in such a session, through an earlier lookup. Its descriptor then gets ESTALE once the inode is deleted.
+//! Sessions that are opened later are not holders, because they find no name to open. A mount may still know the number
+//! of the inode from a lookup in its former session. A program that uses the inode through that mount does not keep it
+//! from being deleted, and then gets ESTALE.
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
+//!
+//! A mount with write-behind *borrows* inodes, and queues its changes to them. A queued change may still need such an
+//! inode that has become an orphan. So a session cannot release its hold on an orphan while it has borrowed the orphan.
 //!
 //! This file maintains three maps of the state:
 //!
@@ -25,12 +29,15 @@ const LOCK_SESSIONS_FORMAT: u32 = 8;
 
 impl State {
     /// At most `limit` orphans with numbers above `after` that this session holds, in order. The session's client
-    /// checks which of them it can release. Orphans that the session has borrowed for write-behind are left out,
-    /// because it cannot release them yet.
+    /// checks which of them it can release. Borrowed orphans are left out, because they cannot be released yet.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
         let held = self.holds_from(session, Ino(after.0.saturating_add(1)));
-        let is_borrowed = |ino: Ino| self.delegations.holds(session, ino);
-        held.filter(|ino| !is_borrowed(*ino)).take(limit).collect()
+        held.filter(|ino| !self.has_borrowed_inode(session, *ino)).take(limit).collect()
+    }
+
+    /// Whether the inode is delegated to this session, for write-behind.
+    fn has_borrowed_inode(&self, session: SessionId, ino: Ino) -> bool {
+        self.delegations.holds(session, ino)
     }
 
     /// The orphans that this session holds, in order.
@@ -96,9 +103,7 @@ impl State {
 
     /// Record that the session does not have the orphan open. Deletes the orphan if no other session holds it.
     pub(super) fn release_hold(&mut self, session: SessionId, ino: Ino) {
-        // If the session has borrowed the inode for write-behind, changes in its queue may still use the inode.
-        let is_borrowed = self.delegations.holds(session, ino);
-        if is_borrowed {
+        if self.has_borrowed_inode(session, ino) {
             return;
         }
         let was_holder = self.holds.remove(&(session, ino)).is_some();
@@ -128,7 +133,7 @@ impl State {
         for offset in offsets {
             self.remove_extent(ino, offset);
         }
-        // A defragmented file has a correction, which keeps the hash of its extents as it was before.
+        // Only a defragmented file, or a copy of one, has an item here (see `rewrite.rs`).
         self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);
@@ -137,8 +142,10 @@ impl State {
         self.forget_last_parent(ino);
     }
 
-    /// Remove an inode that is no longer an orphan from `last_parents`. That map also keeps the deleted directories
-    /// above an orphan, and needs to know which directories still exist in order to forget the others.
+    /// Remove an inode that is no longer an orphan from `last_parents`.
+    ///
+    /// After `rm -r`, the last parent of an orphan may be deleted too. To tell where the orphan was, the map then keeps
+    /// an item for that directory. The closure lets the map find such items, which go with the last orphan below them.
     fn forget_last_parent(&mut self, ino: Ino) {
         self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
     }

@@ -8,7 +8,7 @@
 //!
 //! The state keeps the reply to each request of a session, so that a repeated request is not executed again. Each
 //! request also carries `first_outstanding`, the lowest sequence number whose reply the client still needs. The replies
-//! below that number are deleted. `Session::kept` counts the others.
+//! below that number are deleted. `Session::kept` counts the replies that the state still has for the session.
 //!
 //! The replies of a mount outlast the expiry of its session. So a call that has waited through an outage still learns
 //! whether it was executed.
@@ -48,12 +48,14 @@ impl State {
     /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
-        // Normally every request renews its session. But while other clients wait for the session's delegation, only
-        // some requests do, so that the mount cannot keep these clients waiting just by staying alive.
+        // Normally every request renews its session. The exception is a mount whose delegation other clients wait for.
+        // Then a request counts only if the mount is still sending its write-behind queue (see `renews`). Otherwise the
+        // mount could keep those clients waiting just by staying alive.
         if self.renews(request) {
             session.last_seen = entry.now;
-            // The session of a silent mount gets *courtesy*: it outlives its lifetime until another client needs what
-            // it holds. If that courtesy was withdrawn, the mount gets it back, because it is no longer silent.
+            // The leader lets the session of a silent mount outlive its lifetime, which is called *courtesy*. When
+            // another client needs what the session holds, the courtesy is withdrawn, so that the leader ends the
+            // session. If this request has come before that end, the mount gets courtesy again for its next silence.
             self.restore_courtesy(request.session);
         }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
@@ -96,7 +98,8 @@ impl State {
         if !SESSION_LIFETIMES_NS.contains(&ns) {
             return Err(Refusal::Invalid);
         }
-        // The session is removed and added again, so that the index of deadlines follows the new lifetime.
+        // The index `session_deadlines` lists the session under a deadline that is computed from its lifetime. So the
+        // session leaves the index while it has the old lifetime, and enters it again with the new one.
         let session = self.remove_session(entry.session).ok_or(Refusal::SessionEnded)?;
         self.lifetimes.insert(entry.session, ns);
         self.put_session(entry.session, session);
@@ -115,7 +118,8 @@ impl State {
         let is_due = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         let Some(session) = self.sessions.get(&id).cloned().filter(is_due) else { return Ok(Reply::Done) };
 
-        // `courtesies` has an item for each session that has registered as a mount, and for no other.
+        // Only the replies of a mount outlast its session. A mount registers its session, and only that registration
+        // adds an item to `courtesies`.
         let is_mount = self.outages.courtesies.contains(&id);
         if is_mount {
             self.keep_ended_session(id, session);
@@ -143,14 +147,14 @@ impl State {
     /// the kept reply, or one of two refusals. `SessionEndedBefore` assures the client that the request has had no
     /// lasting effect. `SessionEnded` leaves that open.
     pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
-        // The state cannot tell whether these were executed. No replies are kept for the entries of a write-behind
-        // queue, and those below `first_outstanding` are deleted.
+        // For two kinds of requests, a missing reply does not prove that the request was not executed. Replies to
+        // `Queued` (the changes of write-behind) are never kept, and replies below `first_outstanding` were deleted.
         let is_queued = matches!(request.command, Command::Queued(_));
         if is_queued || request.sequence < ended.first_outstanding {
             return Err(Refusal::SessionEnded);
         }
-        // The effect of some commands, such as a lock, has ended with the session. A kept reply would claim that it
-        // holds.
+        // The effect of some commands, such as a lock, has ended with the session. The kept reply would tell the client
+        // that it still has the lock.
         if request.command.delivery().ends_with_session {
             return Err(Refusal::SessionEndedBefore);
         }
@@ -175,7 +179,7 @@ impl State {
         self.delegations.queues.remove(&id);
 
         // Removing an ephemeral file leaves an orphan, which every existing session then holds until it reports that it
-        // does not have the file open. So this session is removed first.
+        // does not have the file open. This session will report nothing more, so it is removed before its files.
         self.remove_session(id);
         self.locks.end_session(id);
         self.end_ephemerals(entry, id);

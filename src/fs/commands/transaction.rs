@@ -6,14 +6,20 @@
 //! The client uploads the contents before the transaction (`Stage`), as *pieces*: files without a name that only its
 //! session holds. So a content can have any size, nobody else sees it, and it disappears with the session.
 //!
-//! No two files may have the same version, but a transaction has only one log index, and may change many files. So one
-//! changed file gets that index, and the others take over the versions of the pieces, which the transaction deletes.
-//! For example, the entries 50 and 51 stage two pieces, and the transaction at entry 55 writes two files. One file gets
-//! version 55, and the other gets 51.
+//! Versions are log indexes, and obey two rules:
 //!
-//! A version must never fall. If other clients have changed both files at the entries 52 and 53, version 51 is too old.
-//! Then the transaction is refused as `Raced`. Its client stages further, empty pieces, only for their newer versions,
-//! and tries again.
+//! * No two files have the same version, so that the version in a compare-and-swap identifies one content.
+//! * The version at a name never falls, so that a reader does not take a newer content for an older one.
+//!
+//! A transaction may change many files, but has only one log index. So one changed file gets that index, and each
+//! further file takes over the version of a piece, which is free because the transaction deletes its pieces:
+//!
+//! 1. The entries 50 and 51 stage two pieces, which get the versions 50 and 51.
+//! 2. The transaction at entry 55 writes two files. One file gets version 55, and the other gets 51.
+//!
+//! Now suppose that other clients have written the two files at the entries 52 and 53. The version of one file would
+//! fall from 52 to 51, so the transaction is refused as `Raced`. Its client stages further, empty pieces, only for
+//! their newer versions, and tries again.
 
 use super::cas::PutTarget;
 use super::names::new_inode;
@@ -87,9 +93,10 @@ impl State {
 
     /// Check that the given inodes are different pieces of this session, and not too many.
     ///
-    /// A piece must be unchanged since this session created it, which shows in a ctime that equals its birth time. Then
-    /// it has never had a name, and its content is the session's own. Otherwise a client with a scoped certificate
-    /// could read files outside its directory, by passing them as pieces.
+    /// The node does not check that pieces lie within the directory of a scoped certificate. A client could thus read
+    /// an orphan from outside its directory, by passing the orphan as a piece. So a piece must be a file that this
+    /// session has created, and that has never had a name under which another client could write to it. Adding or
+    /// removing a name changes the ctime, so the ctime must still equal the birth time.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
@@ -126,7 +133,8 @@ impl State {
         match step {
             Step::Write { at, pieces, mode, is_ephemeral: false } => self.write_pieces(entry, at, pieces, *mode),
             Step::Write { at, pieces, mode, is_ephemeral: true } => {
-                // An existing file is not reused, because the end of the session would remove its other names too.
+                // The end of the session removes all names of an ephemeral file. A file that exists at this name may
+                // have hard links, which must stay. So the name gets a new file.
                 if self.ino_at(at).is_some() {
                     self.unlink(entry, at.parent, &at.name, None)?;
                 }
@@ -152,8 +160,8 @@ impl State {
             parent: at.parent,
             name: &at.name,
             expected: Expected::Anything,
-            // As for a put without an expiry: an existing file loses a deadline of its own, and a new file keeps the
-            // deadline that it inherits.
+            // An existing file loses a deadline that was set for it. `Clear` does not affect a new file, which keeps
+            // the deadline that it inherits from its directory.
             expiry: ExpiryChange::Clear,
             mode,
         };
@@ -207,7 +215,8 @@ impl State {
     }
 
     /// Give each inode a version above its floor. The file with the highest floor gets the highest available version,
-    /// and so on. Inodes that are no regular files need no unique version, and all get the index of this entry.
+    /// and so on. Fails with `Raced` if the available versions are too few or too old. Inodes that are no regular files
+    /// need no unique version, and all get the index of this entry.
     fn assign_versions(
         &mut self,
         entry: &Entry,
@@ -221,6 +230,7 @@ impl State {
             let version = candidate.filter(|version| *version > floor).ok_or(Refusal::Raced)?;
             self.update_inode(ino, |inode| inode.version = version);
         }
+        // The steps have recorded their events for watchers before the versions were final.
         self.update_recorded_versions();
         Ok(())
     }

@@ -13,7 +13,8 @@
 //! tracker visits all extents again once enough bytes are stranded to be worth that work.
 //!
 //! The tracker also visits all extents at its first update, and when the policy may decide differently about unchanged
-//! windows: after snapshots were deleted, and when the cluster's [`SpareCapacity`] of memory and disks has changed.
+//! windows. The policy puts off some rewrites of bodies that snapshots use, and some while memory or disk space is
+//! short. So all extents are visited after snapshots were deleted, and when the [`SpareCapacity`] has changed.
 
 use super::policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 use crate::Ino;
@@ -34,7 +35,8 @@ pub struct FragmentationTracker {
     /// The windows that are worth a rewrite now, each with its *gain* ([`FragmentedWindow::gain_percent`]).
     due: BTreeMap<Window, i64>,
     /// The fragmented windows that must wait, by file. Some are worth a rewrite only once their file is idle, which
-    /// means that it has not been written for a while. Others belong to a restore that is still running.
+    /// means that it has not been written for a while. Others belong to the copies of a running restore, which will
+    /// compare the extents of its copies with those of the live files.
     waiting: BTreeMap<Ino, BTreeSet<Window>>,
 }
 
@@ -110,9 +112,12 @@ fn stranded_bytes(old: &State, new: &State) -> u64 {
     newly_dead.fold(0, u64::saturating_add)
 }
 
-/// Whether a manual snapshot (one that no schedule has taken) was deleted, or the number of snapshots has fallen. A
-/// snapshot keeps its bodies on disk, so its deletion can make further rewrites worthwhile. A schedule that only
-/// replaces its oldest snapshot does not count, because the new snapshot keeps all bodies of the live tree.
+/// Whether a deletion of snapshots may have made further rewrites worthwhile.
+///
+/// A rewrite cannot free a body that a snapshot uses. With a manual snapshot (one that no schedule has taken), the
+/// policy expects no gain from that body at all, so each deletion of one counts. With a scheduled snapshot, the policy
+/// only asks whether any snapshot uses the body. That remains so when a schedule replaces its oldest snapshot, because
+/// the new snapshot uses all bodies of the live tree. So those deletions count only if the number of snapshots falls.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

@@ -1,8 +1,8 @@
 //! Lists for people: which clients are connected, and which locks they hold or wait for.
 //!
 //! Each answer is one page of a list, and is bounded in size and in work, whatever the tree looks like. The client asks
-//! for the next page where the last one ended. The state may change between two pages, so a lock that moves meanwhile
-//! may appear twice or not at all.
+//! for the next page where the last one ended. The state may change between two pages. For example, a session that
+//! unlocks one file and locks another meanwhile may appear with both locks, or with neither.
 
 use crate::state::State;
 use crate::state::locks::InodeLocks;
@@ -115,8 +115,9 @@ impl State {
         Some(LockedFile { ino, paths, names, locks: entries })
     }
 
-    /// Find whether an inode has a path through the directory `under`, and some of those paths. Every
-    /// inode is within itself and within the root, even without a name.
+    /// Find whether an inode has a path through the directory `under`, and some of those paths. Every inode is within
+    /// itself and within the root, even without a name. To bound the work, only the first [`NAMES_MAX`] names of a file
+    /// count: a file that is within `under` only by a later name is taken to be outside.
     fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
         let are_all_within = ino == under || under == Ino::ROOT;
         let mut found = PathsWithin { is_within: are_all_within, paths: Vec::new() };

@@ -5,11 +5,14 @@
 //! the changed item. So a snapshot costs memory only for the runs in which the two trees differ. It costs disk space
 //! for the bodies that the live tree no longer uses.
 //!
-//! All nodes would run out of memory together, so they need one limit. Measured memory differs between nodes, so each
-//! snapshot has a *charge* instead, which is computed from the items in which it differs from the next newer tree. The
-//! charge is an upper estimate of the copied runs. Each differing item is charged together with the unchanged items
-//! between it and the previous differing item, up to the length of a run. For example, 100 changes of neighbouring
-//! files count as at most one run and 99 items, and 100 scattered changes as 100 runs.
+//! Every node keeps every snapshot, so too many snapshots would exhaust the memory of all nodes together. The cluster
+//! therefore limits that memory, and all nodes must agree on when the limit is reached. Measured memory differs between
+//! nodes. So the limit applies to *charges* instead: estimates that are computed from the state alone.
+//!
+//! The charge of a snapshot is an upper estimate of the copied runs. Each item that differs from the next newer tree is
+//! charged together with the unchanged items between it and the previous differing item, up to the length of a run. So
+//! 100 changed items that are far apart count as 100 runs. If they are neighbours, the first counts as at most one run,
+//! and each of the other 99 as a single item.
 //!
 //! To make room, the cluster may delete scheduled snapshots early, the oldest first. The newest snapshot of each
 //! schedule is *spared*. All other scheduled snapshots are *expendable*, and manual snapshots never are.
@@ -30,9 +33,10 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 const ITEM_BYTES: u64 = 256;
 /// The charge for one item in the index of bodies, which counts the used bytes of each body.
 const COUNT_BYTES: u64 = 24;
-/// The log frees a smaller body only when much of its segment is unused. So the deletion of such a body may not yet
-/// make space, and only one byte in `SMALL_BODY_DIVISOR` is counted as freed.
+/// The log frees a body below this size only when much of its segment is unused. So the deletion of such a body may not
+/// yet make space.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
+/// The deletion of a small body is expected to free the body's size divided by this number.
 const SMALL_BODY_DIVISOR: u64 = 16;
 
 /// Returns the length of a body, which only the log knows. If the result is `None`, the body is taken to end with its
@@ -69,7 +73,7 @@ impl State {
     /// For each spared snapshot, the bytes of its data that the live tree no longer uses. Other snapshots may have the
     /// same data.
     pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
-        // Unlike `newest_of_schedules`, this set is empty in the earlier formats, which spare no snapshot.
+        // Old formats spare no snapshot when they delete early. In a cluster with such a format, this set is empty.
         let spared = self.spared_snapshots(None);
         let kept = self.kept_bodies(lengths);
         let bytes_in = |tree: &State| {
@@ -80,7 +84,7 @@ impl State {
         snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
     }
 
-    /// How much defragmentation may still add to the charges. Defragmentation replaces extents that snapshots share,
+    /// How much of the memory limit defragmentation may still use. It replaces extents that snapshots share,
     /// and so raises their charges. The last quarter of the limit is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;
@@ -112,7 +116,8 @@ impl State {
     /// Find out which snapshots must go so that the charges keep their limit, by deleting them from this clone of the
     /// state. `running` is the schedule that takes the next snapshot, if any.
     ///
-    /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
+    /// The newest of all snapshots stays, even if it is expendable. Its charge is its difference from the live tree. So
+    /// the charge is highest after somebody has deleted the whole tree, which is when the snapshot is needed most.
     fn memory_verdict(mut self, running: Option<&Name>) -> Verdict {
         // A schedule keeps a fixed number of snapshots, so its oldest ones go anyway.
         if let Some(schedule) = running {
@@ -201,12 +206,17 @@ impl State {
 
     /// The charge of this snapshot's tree, if `newer` is the next newer tree.
     fn charge_against(&self, newer: &State) -> u64 {
-        // A copy of a file shares the bodies of its original, and so changes their counts in the index of bodies. If
-        // the copy was made and deleted between the two trees, the trees do not differ, but runs of that index were
-        // copied. So each extent that was copied between the two trees is charged one run, up to the size of the index.
-        let copied_extents =
+        // Comparing the two trees misses one kind of copied run:
+        //
+        // 1. After the snapshot, a program duplicates a file. The duplicate shares the extents of the original.
+        // 2. That raises the counts of their bodies in the index of bodies, and so copies runs of that index.
+        // 3. The program deletes the duplicate. The trees are equal again, but no longer share those runs.
+        //
+        // So each extent that was shared between the times of the two trees is charged one run of that index. All of
+        // them together are charged at most the whole index.
+        let shared_since =
             newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
-        let copied_counts = copied_extents.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
+        let copied_counts = shared_since.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
         let bodies = copied_counts.saturating_mul(COUNT_BYTES);
 
         // Each closure gets one difference: the key, its value in this tree, and its value in the newer tree.
@@ -250,8 +260,8 @@ fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
 /// directory's entries. So each removal is charged one run, up to the size of the directory. An entry in such a run
 /// counts half of [`ITEM_BYTES`].
 fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
-    // Each name that a directory has ever had has raised `cookie_next`. The names that are no longer there were
-    // removed.
+    // `cookie_next` rises by one for each name that is added to a directory, and never falls. So its distance from the
+    // number of entries grows by one with each removal.
     let removals = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
     let removed_since = new.map_or(0, removals).saturating_sub(removals(old));
     let copied_entries = removed_since.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());

@@ -15,13 +15,15 @@
 //!   until the path exists again.
 //! * An inode with several names lies within the directory if one of its names does. The client's link count includes
 //!   only the names within the directory.
-//! * An orphan has no name, so it lies within the directory only if the client has used it before ([`HasUsed`]). That
-//!   is enough if the orphan's last name is known to have been in the directory. Otherwise the file may have been moved
-//!   out, and then written to by somebody else. So the client must then also have seen the present content.
+//! * An orphan has no name, so the client may use it only if the client has used it while it had a name within the
+//!   directory ([`HasUsed`]). But since that use, the file may have been moved out, written by somebody else, and
+//!   deleted there. So unless the orphan's last name is known to have been within the directory, the client must also
+//!   have seen the orphan's present content before.
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
-//! * A restore builds its tree beside the old one, so quotas usually do not refuse its steps. A scoped client could
-//!   fill the disks that way, so its steps are refused once twice a quota is used.
+//! * A restore builds its tree beside the old one, and needs space for both. So quotas usually do not refuse the steps
+//!   that build the tree. A scoped client could fill the disks with such steps, so they are refused while the usage of
+//!   a quota at or above the directory is more than twice its limit.
 //! * Inode numbers and versions are those of the whole tree. They reveal how much happens outside the directory, but
 //!   nothing else.
 //! * The client does not learn who has opened, created or locked something, even within the directory, because the
@@ -58,7 +60,7 @@ pub struct Subtree<'a> {
     /// Tells which directories are at or below the directory.
     branch: Branch<'a>,
     /// Caches how many names lie within the directory, for each shown file with several names. A listing may show one
-    /// file many times.
+    /// file many times. The node makes a new `Subtree` for each query, so this cache begins empty for each.
     links: RefCell<BTreeMap<Ino, u32>>,
 }
 
@@ -70,7 +72,8 @@ pub struct Dependent<T> {
 }
 
 impl<T> Dependent<Result<T, Refusal>> {
-    /// A refusal, which is not cached: a missing inode may be anywhere, so any change could move it into the directory.
+    /// A refusal that must not be cached. Usually the reason is an inode outside the directory. That inode may be
+    /// anywhere, so the changes that could move it into the directory cannot be listed as dependencies.
     fn refused(refusal: Refusal) -> Self {
         Dependent { value: Err(refusal), dependencies: None }
     }
@@ -346,8 +349,8 @@ impl Subtree<'_> {
         Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
     }
 
-    /// A quota with a path that begins at the directory. The number of the inode is not translated, because the client
-    /// continues its list after that number.
+    /// A quota with a path that begins at the directory. Unlike in attributes, the directory keeps its real number
+    /// here: quotas are listed by inode number, and the client asks for the next page by the last number that it got.
     fn shown_quota(&self, quota: QuotaUse) -> QuotaUse {
         let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
             Some(b"") => Bytes::from_static(b"/"),
@@ -447,7 +450,8 @@ pub fn only_reads(request: &Request) -> bool {
 fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
         Command::Snapshot(_) => true,
-        // The client must neither delete its own directory nor change that directory's quota.
+        // The client must not change the quota of its own directory. Nor may it have that directory deleted, by giving
+        // it a deadline or by making it ephemeral.
         Command::SetExpiry { ino, .. }
         | Command::SetNamelessExpiry { ino, .. }
         | Command::SetEphemeral { ino, .. }
@@ -506,7 +510,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::ReportPrograms { .. }
         | Command::Stage { .. }
         | Command::Barrier => false,
-        // The node refuses these for all clients.
+        // No client may send these. The node refuses them elsewhere, whatever the certificate is.
         Command::EndSession { .. }
         | Command::Expire { .. }
         | Command::Tick
