@@ -256,7 +256,7 @@ async fn install(
     let staged = blocking(move || {
         snapshot::check_bodies(&log, &state, first_needed, &may_lack)?;
         let staged = snapshot::stage(&log, &begin.meta, &state)?;
-        Ok(Received { state, dead: may_lack, staged, space })
+        Ok(Received { state, may_lack, staged, space })
     });
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(staged.await?)) };
     let installed = raft.install_full_snapshot(begin.vote.into(), snapshot).await;

@@ -190,7 +190,7 @@ impl Machine {
         meta: &SnapshotMeta,
         received: Received,
     ) -> io::Result<(State, OwnedMutexGuard<()>)> {
-        let Received { state, dead: may_lack, staged, space } = received;
+        let Received { state, may_lack, staged, space } = received;
         if meta.last_log_id.map(entry_id) != Some(staged.last()) {
             return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
         }

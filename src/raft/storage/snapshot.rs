@@ -33,7 +33,7 @@ pub enum SnapshotData {
 pub struct Received {
     pub state: State,
     /// The indexes of the bodies that the install may lack although `state` refers to them ([`check_bodies`]).
-    pub dead: BTreeSet<u64>,
+    pub may_lack: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
     /// The lock that a task needs to free unused bodies. The fetched bodies look unused until `state` is published.
