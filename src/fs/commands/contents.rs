@@ -106,9 +106,9 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // Defragmentation changes the extents of a file, and so their hash. It stores a *correction*, a number that
-        // cancels this change of the hash (see `rewrite.rs`). A file without data has no defragmented extents any more,
-        // so its correction is removed.
+        // A file and its restored copy are recognized as equal by their *fingerprint*, a hash of their extents.
+        // Defragmentation replaces extents but not the content, so it adds a *correction* that keeps the fingerprint as
+        // it was (see `rewrite.rs`). Once a file has no extents, nothing is left to correct.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }

@@ -27,7 +27,8 @@ impl State {
     /// other client needs its delegation, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
         // A session with a delegation counts as a mount even if it has not registered, because mounts of earlier
-        // releases never register. Such a session keeps its courtesy until another client waits for the delegation.
+        // releases never register. So `courtesies` is not consulted for such a session. A client that needs one of its
+        // inodes, or tries one of its locks, recalls the delegation instead, and that ends the courtesy.
         let is_granted = match self.delegations.active.get(&session) {
             Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
@@ -44,8 +45,13 @@ impl State {
         self.format >= IDLE_FORMAT
     }
 
-    /// Whether a mount may rely on courtesy, and renew this session seldom. The session must hold nothing: no
-    /// delegation, no lock, no orphan that it may have open (`holds_of`), and no record of a fenced program.
+    /// Whether a mount may rely on courtesy, and renew this session seldom.
+    ///
+    /// Such a mount is overdue most of the time, although it is alive. So its session must hold nothing:
+    ///
+    /// * No delegation and no lock, because any client that asked for one of them would end the session.
+    /// * No orphan that it may have open (`holds_of`), because the orphan is not deleted until the mount reports.
+    /// * No record of a fenced program, because `keelfs status` hides those records while a mount is overdue.
     pub fn may_idle(&self, session: SessionId) -> bool {
         // An incident is the record of a program that a mount has either restarted or fenced.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
@@ -97,12 +103,15 @@ impl State {
         self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
     }
 
-    /// If the lock `wanted` conflicts with a lock of an overdue mount, returns what the caller must *recall*, that is,
-    /// mark as needed by another client: the mount's delegation if it has one, and otherwise its courtesy. `None` also
-    /// if the overdue session has neither, because the leader ends such a session anyway.
+    /// If the lock `wanted` conflicts with a lock of an overdue mount, returns what must be recalled so that the leader
+    /// ends the mount's session.
     ///
-    /// A request that only tries a lock, without waiting for it, leaves no trace in the state. Without the recall, the
-    /// leader would never learn that the lock is needed, and would not end the session.
+    /// A request that waits for a lock is part of the state, where [`State::deserves_courtesy`] sees it. A request that
+    /// only tries or tests a lock leaves no such trace, so the leader would never learn that the lock is needed.
+    /// Therefore the result is passed to [`State::recall`], which recalls the mount's delegation if it has one, and
+    /// otherwise withdraws its courtesy.
+    ///
+    /// An overdue session with neither a delegation nor a courtesy gives `None`, because the leader ends it anyway.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
         if self.format < COURTESY_FORMAT || holder == wanted.session || !self.is_overdue(holder) {

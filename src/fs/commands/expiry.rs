@@ -12,10 +12,11 @@
 //! * A directory does not expire until it is empty. A *temporary file*, whose deadline comes from a folder for
 //!   temporary files, does not expire until it is unlocked.
 //!
-//! Decision: a date (`user.keelfs.expires`) is converted to cluster time once, by the leader's wall clock as the entry
-//! carries it (`entry.clock`). It is converted back by that clock too. The state has a second wall time, which files
-//! get as their mtime, and which is adjusted so that it rises. That time is unsuitable: after a leader whose clock was
-//! ahead, it may stay ahead under correct leaders, so a file could expire early.
+//! Decision: users may set and read a deadline as a date (`user.keelfs.expires`), but the inode stores a cluster time.
+//! The conversion needs the current date, for which each entry offers two times: `clock`, the leader's wall clock as it
+//! was read, and `wall`, which files get as their mtime, and which is adjusted so that it rises. Both directions use
+//! `clock`. After a leader whose clock was ahead, `wall` may stay ahead under correct leaders, so a file could expire
+//! early.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
@@ -95,8 +96,9 @@ impl State {
         if (is_due || skips_check) && !self.waits_for_unlock(ino) {
             let setting = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
-            // A temporary file loses its deadline with its last name. The deadline is put back, so that
-            // `check_lockable` can tell the orphan of an expired temporary file, and refuse new locks on it.
+            // A program may have opened a temporary lock file just before this expiry. Its lock on the orphan would not
+            // exclude programs that create a new file at the name, so `check_lockable` refuses that lock. It recognizes
+            // the orphan by the deadline from the folder, which `remove_all_names` has cleared. So put that back.
             self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)
@@ -106,8 +108,9 @@ impl State {
     /// instead, and are removed later, by one log entry each:
     ///
     /// * A directory that still has entries. It expires once it is empty.
-    /// * All remaining inodes, once [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names are exceeded. Each session becomes a holder
-    ///   of each new orphan, so a removal can be slow, and no entry may block the replicas for long.
+    /// * All remaining inodes, once [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names are exceeded. A removed inode becomes an
+    ///   orphan, which needs a record for every session of the cluster that may have it open. So removals can be slow,
+    ///   and no entry may block the replicas for long.
     pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
         // A directory can be removed only after its entries. So files come first, and newer inodes before older ones,
         // because the entries of a directory are mostly newer than the directory.

@@ -1,10 +1,11 @@
 //! The record of changes that mounts with write-behind may have lost.
 //!
-//! Normally a mount sends all its queued changes, and then returns its delegation. If the delegation ends in another
-//! way, the changes that are still queued are lost. For example, the mount's session expires during a partition. The
-//! cluster knows what the mount had borrowed, but not whether it had queued changes, so it records a possible [`Loss`]
-//! for operators. When the mount reconnects, in a new session, it reports the number of its lost changes. The record is
-//! removed if there were none.
+//! Normally a mount sends all its queued changes, and then returns its delegation. A delegation can also end in two
+//! other ways: the mount's session ends, as during a long partition, or the cluster refuses a queued change. The
+//! changes that are still queued are then lost.
+//!
+//! The cluster knows what the mount had borrowed, but not whether it had queued changes, so it records a possible
+//! [`Loss`] for operators. Later the mount reports the number of its lost changes, if necessary in a new session.
 
 use crate::state::{Entry, State};
 use crate::{COURTESY_FORMAT, Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
@@ -59,18 +60,19 @@ impl State {
         }
     }
 
-    /// Record how many changes a client has lost with its earlier `session`. The report arrives in a new session.
+    /// Record how many changes a client has lost with the delegation of `session`. That session may have ended, so the
+    /// report may arrive in another one, `entry.session`.
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
         // Only the client that had the delegation may report. It is recognized by its label, the description that all
-        // its sessions have. If a client has a scoped certificate, its node adds the certificate to the label, so such
-        // a client cannot report for others.
+        // its sessions have. A client chooses its label itself. But if its certificate is scoped, its node appends the
+        // id of the certificate, so such a client cannot take the label of a client with another certificate.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);
         }
-        // If the delegation has ended because its session has, a report of 0 changes means that nothing was lost, and
-        // the record is removed. If the cluster has refused a queued change, the record stays in any case.
+        // A session that has ended with an empty queue has done no harm, so its record is removed. But a refused change
+        // shows a defect in the client, so that record stays, whatever the number.
         if changes == 0 && loss.cause == LossCause::SessionEnded {
             self.delegations.losses.remove(&session);
         } else {

@@ -84,8 +84,9 @@ impl State {
         if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && is_other_run) {
             return Err(RejectionReason::OldStart { node, found: start.incarnation, known: known.incarnation });
         }
-        // `log_end` is where the log ended at the start. The recorded run has appended to its log since then, so the
-        // comparison says something only about another run.
+        // A run is checked again whenever it connects to a peer, and always reports the `log_end` that it had when it
+        // started. For example, a run starts with `log_end` 100, and a leader later records that it `holds` 500. That
+        // is no sign of an old copy. Only a later run must start with at least 500 entries.
         if is_other_run && start.log_end < record.holds {
             return Err(RejectionReason::OldLog { node, found: start.log_end.0, known: record.holds.0 });
         }
@@ -110,7 +111,6 @@ impl State {
                 self.add_witness(node);
                 Ok(Reply::Node(node))
             }
-            // The leader says which bodies the witnesses may free.
             NodeCommand::Cover(coverage) => self.record_coverage(entry.index, coverage),
             NodeCommand::Start { node, start } => self.record_start(*node, start),
             NodeCommand::Holds(reports) => {
@@ -126,8 +126,9 @@ impl State {
     /// Raise the format of the state, even to one that this build does not support. In that case the node stops before
     /// it applies another entry (see [`State::format`]).
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
-        // An incremental backup saves everything below a directory that was moved since its base. Formats before
-        // `MOVES_FORMAT` did not record moves, and any directory may have been moved. So the root is marked as moved.
+        // An incremental backup saves everything below a directory that is marked as moved since the previous backup.
+        // Formats before `MOVES_FORMAT` set no such marks, so any directory may have been moved unnoticed. Marking the
+        // root makes the next incremental backup save the whole tree.
         if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
             self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
@@ -151,9 +152,10 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Record how far the log of a node is durable. A report counts only if it is from the node's recorded run, and
-    /// names an index before this entry. Only the entries before this one are known to be committed. A new leader may
-    /// replace later entries, so a node that lacks them at its next start need not be an old copy.
+    /// Record how far the log of a node is durable. A later start with a shorter log is rejected as an old copy.
+    ///
+    /// A healthy log can become shorter too, when a new leader replaces entries that were not committed. So only a
+    /// committed index may be recorded, and here only the entries before this one are known to be committed.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
         let Some(record) = self.nodes.get(&report.node) else { return };
         let is_from_recorded_run = record.start.is_some_and(|start| start.run == report.run);

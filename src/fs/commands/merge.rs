@@ -8,8 +8,9 @@
 //! named `config` are swapped.
 //!
 //! A [`MergePlan`] says what differs. It consists of [`Pair`]s: a `live` inode, and the `restored` one with the same
-//! path. `plan.top` is the pair of the top and the hidden directory. With `plan.only_adds`, the merge only adds the
-//! entries that the live tree lacks.
+//! path. `plan.top` is the pair of the top and the hidden directory. `plan.directories` has all pairs of directories,
+//! from the top down, and `plan.changed` has the top and the pairs that differ in their attributes or entries. With
+//! `plan.only_adds`, the merge only adds the entries that the live tree lacks.
 //!
 //! Afterwards the hidden directory has what was replaced, beside the copies that were not needed, and the client
 //! deletes it. Watchers get renames into the hidden directory and out of it.
@@ -69,9 +70,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The live file of the pair `file` stays, but its restored copy has a further hard link, `at`. Let that name refer
-    /// to the live file, so that the result has the hard links of the restored tree. The two files are equal, so
-    /// neither the directory nor any total changes.
+    /// Let the name `at` in the restored tree refer to the live file, in place of its restored copy.
+    ///
+    /// For example, the live file `a` equals its restored copy, and so stays. But the copy has a second name, `b`. If
+    /// `b` were swapped in as it is, `a` and `b` would be two files, and no longer hard links of one. So `b` is passed
+    /// to the live file before the swaps. The two files are equal, so neither the directory nor any total changes.
     fn pass_link(&mut self, entry: &Entry, file: Pair, at: &Location) {
         let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
         self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
@@ -115,9 +118,12 @@ impl State {
         }
     }
 
-    /// Update the totals after the swaps, from the bottom up. Entries have moved only within a pair of directories, so
-    /// the sum of the pair's two totals is the same as in the state `before`. It is enough to count the restored
-    /// directory again, and to give the live directory the rest. The top contains both trees, so its total stays.
+    /// Update the totals after the swaps. The pairs are visited from the bottom up, so the totals of all subdirectories
+    /// are correct by the time a directory is counted.
+    ///
+    /// Entries have moved only between the two directories of a pair, so the sum of their two totals is the same as in
+    /// the state `before`. Only the restored directory is counted again, and the live one gets the rest of the sum. The
+    /// top is an exception: it contains the hidden directory, so no entry has left it, and its total stays.
     fn recount_merged(&mut self, before: &State, plan: &MergePlan) {
         if !self.has_quotas() {
             return;
@@ -139,12 +145,11 @@ impl State {
     /// Check the quotas that the merge does not replace, as if the hidden directory were deleted. `self` is the state
     /// before the merge.
     fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
-        // Whether the quota of a directory allows that its total changes from `before` to `after`. The change is
-        // checked as if the directory used `before`, gained all of `after`, and lost all of `before`.
+        // Whether the quota of a directory allows that its total changes from `before` to `after`: either the total
+        // does not grow, or it stays within the quota. Quotas check additions and removals, so the merge is stated as
+        // removing all of `before`, and adding all of `after`.
         let allows = |directory, before, after| {
-            let used = before;
-            let added = after;
-            let removed = before;
+            let (used, added, removed) = (before, after, before);
             self.quota_allows_with_usage(directory, used, added, removed)
         };
 
@@ -192,18 +197,20 @@ impl State {
         self.record_event(EventKind::Attributes, live);
     }
 
-    /// A folder for temporary files gives everything below it a deadline that holds only inside the folder. End these
-    /// deadlines for all that the merge has taken out of such a folder.
+    /// A folder for temporary files gives everything below it a deadline that holds only inside a folder. End these
+    /// deadlines for all that is no longer inside one. A merge causes that in two ways: a folder gets the attributes of
+    /// an ordinary directory, or an entry is swapped out of a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
-            // The directory's own deadline ends if no folder is above the directory any more. A directory has only one
-            // name, so `is_in_one_folder` asks just that.
-            if !self.is_in_one_folder(directory) {
+            // `is_in_one_folder` examines all names of an inode, and a directory has only one.
+            let has_folder_above = self.is_in_one_folder(directory);
+            if !has_folder_above {
                 self.end_folder_deadline(directory);
             }
-            // The directory may have stopped being a folder when it got the attributes of its counterpart. Then the
-            // deadlines below the directory end. But if there is another folder further up, the restored deadlines may
-            // have come from that folder, and so they stay. Formats before `UNCHANGED_FORMAT` end them even then.
+            // If the directory has stopped being a folder, the deadlines below it end, unless another folder is above
+            // it. For example, `/tmp` and `/tmp/a` are folders, and the restored `/tmp/a` is an ordinary directory. Its
+            // files are still inside `/tmp`, and may have been saved with deadlines from `/tmp`, so the deadlines stay.
+            // Formats before `UNCHANGED_FORMAT` end them even then.
             let keeps_deadlines_below = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
             let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
             if has_stopped_being_folder && !keeps_deadlines_below {

@@ -4,9 +4,10 @@
 //! *shadow*. It then sends them in a *queue* of log entries. An entry borrows inodes (`Grant`), carries changes
 //! (`Changes`), or ends the delegation (`Return`).
 //!
-//! The client numbers its entries, sends several at once, and repeats them after a failure. For example, the state
-//! expects entry 8. A repeated entry 7 is confirmed without an effect, entry 8 is executed, and an entry 9 that has
-//! overtaken entry 8 is refused. So the state always has a prefix of the client's changes.
+//! The client numbers the entries of its queue; these numbers are not log indexes. It sends several entries at once,
+//! and repeats them after a failure. For example, the state expects number 8. A repeated number 7 is confirmed without
+//! an effect, number 8 is executed, and a number 9 that has overtaken number 8 is refused. So the state always has a
+//! prefix of the client's changes.
 //!
 //! Each change has succeeded in the shadow, so a change that fails here is a [`Defect`] of the client. The queue is
 //! then *broken*: the delegation ends, and the session can queue nothing more. The [record of the loss](super::losses)
@@ -31,7 +32,8 @@ use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 impl State {
     /// Execute an entry of a queue if its number is the next one.
     pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
-        // The first entry of a session may have any number.
+        // The first entry of a session may have any number. It is a grant, which the client sends alone, so no later
+        // entry can have overtaken it.
         let new_queue = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
         let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(new_queue);
         let next = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
@@ -85,11 +87,14 @@ impl State {
         if changes.len() > QUEUED_ITEMS_MAX {
             return Err(Defect::TooManyChanges);
         }
-        // The client chooses the times of its changes, and the state's wall time follows them, but only up to `latest`.
-        // Usually `latest` is a little after the leader's clock. But the wall time may be beyond that point already.
-        // Then `latest` is after the wall time by a nanosecond for each change of a full queue, because each change
-        // needs a time of its own.
-        let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
+        // The client chooses the time of each change by its own clock. The state's wall time advances to that time, so
+        // that later changes of other clients get later times. But a client whose clock is far ahead must not take the
+        // wall time with it. So the wall time advances at most to `latest`, a little after the leader's clock.
+        let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
+        // The wall time may be beyond that point already. Each change still needs a later time of its own, so `latest`
+        // leaves a nanosecond for each change of a full queue.
+        let after_full_queue = self.wall.after(QUEUE_CHANGES_MAX as u64);
+        let latest = near_leader_clock.max(after_full_queue);
         // A changed file gets the index of this entry as its version, and no two files may have the same version. So
         // all changes of the entry may give a new version to only one file, which is remembered here.
         let mut versioned_file = None;
@@ -116,7 +121,8 @@ impl State {
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
-            // Newer formats accept a change with a time after `latest`, but the wall time does not follow that time.
+            // Since `CORRECTED_CLOCK_FORMAT`, `check_change` accepts a time after `latest`. Only the changed inodes get
+            // such a time.
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
@@ -126,13 +132,15 @@ impl State {
         Ok(())
     }
 
-    /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time
-    /// differs from their ctimes. An equal time would leave a ctime unchanged, and mounts recognize newer attributes by
-    /// their ctime.
+    /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time is
+    /// acceptable.
     ///
-    /// Older formats also demand that the time is after those ctimes, and not after `latest`. Newer formats do not,
-    /// because a clock may be set back: after the change was queued, or after the last change of an inode. That must
-    /// not lose the change.
+    /// Mounts recognize newer attributes by their ctime, so each change must raise the ctimes of its inodes. A time
+    /// that equals a ctime would not, and is always refused. The other rules depend on the format:
+    ///
+    /// * Before [`CORRECTED_CLOCK_FORMAT`], the time must be after the ctimes, and not after `latest`.
+    /// * Since that format, neither is demanded, because a clock that is set back must not make a queued change fail.
+    ///   If the time is before a ctime, that ctime rises by a nanosecond instead ([`Entry::next_ctime`]).
     fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
             return Err(Defect::Command);
@@ -157,8 +165,9 @@ impl State {
 
     /// Update a delegation after its queued changes, and count the inodes that they have created.
     ///
-    /// The changes may have filled a quota so far that only reserved space is left: no further file fits. Then all
-    /// delegations below that quota are *recalled*, which asks their holders to return them.
+    /// Holders do not check quotas, but rely on the space that their delegations have reserved. If the changes have
+    /// filled a quota up to that reserved space, further queued changes would use it up, and then fail. So all
+    /// delegations below such a quota are *recalled*, which asks their holders to return them.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
         let fits_another_file = |directory: Ino| self.quota_allows(directory, Total::file(1), Total::ZERO);
@@ -209,8 +218,9 @@ impl State {
             }
             // A link must not give a file more names than a borrowed file may have.
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
-            // A client with a scoped certificate should not queue the creation of a file without a name, because its
-            // node would then not let it read that file. That harms only the client itself, so only its shadow checks.
+            // This exception is checked only by the client. With a scoped certificate, a client may read a file without
+            // a name only if its node has seen it use the file, and the node does not see a queued creation. A client
+            // that queues the creation nevertheless harms only itself.
             Some(Exception::ScopedCertificate) | None => true,
         }
     }

@@ -70,8 +70,9 @@ impl State {
         // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
-        // `directories_in` selects the directories that were deleted directly in it, with their files. It does not
-        // select a file that was deleted directly in it.
+        // The target of a restore may be a directory that was deleted, and whose name the state has forgotten. Then
+        // `directories_in` is the target's parent, and selects all directories that were deleted in that parent, with
+        // their files. A file that was deleted directly in the parent was not in the target, and is not selected.
         let is_below_deleted_directory = topmost_deleted != orphan;
         let topmost_is_directory = is_below_deleted_directory || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {

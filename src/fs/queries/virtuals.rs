@@ -63,8 +63,8 @@ impl State {
         let settable = [expires, default_ttl, quota].into_iter().flatten();
         let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
 
-        // An incremental backup must save everything below a directory that was moved. The formats before
-        // `MOVES_FORMAT` do not record moves, so there every inode counts as moved by the last entry.
+        // An incremental backup must save everything below a directory that was moved. A state from before
+        // `MOVES_FORMAT` does not record moves, so each of its inodes counts as moved by the last entry.
         let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
         Ok(Details { xattrs, moved })
     }
@@ -81,7 +81,8 @@ impl State {
             // The suffix is " inside" if the deadline holds only inside a folder for temporary files, or else empty.
             return Some(format!("{}{}", seconds.max(1), inode.rare.get().deadline.suffix()));
         }
-        // The inode is permanent. In a folder for temporary files, its copy must be made permanent explicitly.
+        // The inode has no deadline. But a copy that is created below a folder for temporary files would get one from
+        // the folder, so that copy needs the value 0.
         self.copy_would_be_temporary(ino, inode).then(|| "0".into())
     }
 

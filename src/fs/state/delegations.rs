@@ -20,11 +20,11 @@ pub(crate) struct Delegations {
     pub active: HashedMap<SessionId, Delegation>,
     pub shares: HashedMap<(Ino, SessionId), Share>,
     pub queues: HashedMap<SessionId, Queue>,
-    /// If a delegation ends although its holder has not returned it, queued changes may be lost. This map records the
-    /// most recent of these cases. Since format 11.
+    /// If a delegation ends although its holder has not returned it, queued changes may be lost. This map has a record
+    /// for each such delegation, by its holder. When the map is full, the oldest record is dropped. Since format 11.
     pub losses: HashedMap<SessionId, Loss>,
-    /// The formats without `losses` record only when the last such delegation has ended. This time is only for
-    /// monitoring, and is part neither of the state's hash nor of Raft snapshots.
+    /// Before format 11, there are no `losses`, but only this time: when a delegation last ended without being
+    /// returned. It is only for monitoring, and is part neither of the state's hash nor of Raft snapshots.
     pub abandoned: Timestamp,
 }
 
@@ -50,7 +50,8 @@ pub struct Delegation {
 pub enum Share {
     /// The session has borrowed the inode.
     Held,
-    /// The inode is a directory above a held inode. The directory must keep its place and its quota.
+    /// The inode is a directory above a held inode. The delegation has reserved space in the quotas above its inodes,
+    /// so the directory may neither be moved nor get another quota until the delegation has ended.
     Above,
 }
 
@@ -61,9 +62,12 @@ pub struct Queue {
     pub(crate) next: Option<u64>,
     /// The unused inode numbers that are reserved for the inodes that the session creates.
     pub(crate) numbers: Range<u64>,
-    /// The leader's clock at the last entry of the queue. It limits the times that the holder may give to its changes,
-    /// and tells whether the holder may still be sending. Before format 13, this time does not fall when the leader's
-    /// clock is set back.
+    /// What the leader's clock showed at the last applied entry of the queue. Before format 13, this time does not fall
+    /// when the leader's clock is set back. It has two uses (see `commands/queued.rs`):
+    ///
+    /// * The holder chooses the times of its changes itself. They should be at most a little after this time.
+    /// * While this time is recent, the holder is assumed to be still sending its queue, and may renew its session even
+    ///   if other clients wait for the delegation.
     pub(crate) clock: Timestamp,
 }
 

@@ -137,9 +137,9 @@ impl Derived {
         self.totals = Some(totals);
     }
 
-    /// Update the totals after the size of an inode has changed from `old` to `new`. The inode counts once for each of
-    /// its names. `above` has the directories above these names, each with the number of the names below it
-    /// ([`Derived::directories_above`]).
+    /// Update the totals after the size of an inode has changed from `old` to `new`. A file with two names below a
+    /// directory counts twice in that directory's total. So `above` says for each directory how many names of the inode
+    /// are below it, as [`Derived::directories_above`] computes.
     pub(crate) fn recount_names(&mut self, above: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
         for (&directory, &names) in above {

@@ -139,9 +139,9 @@ pub struct State {
     pub(super) delegations: Delegations,
     /// The snapshots of the tree, and their schedules. Since format 10.
     pub(super) snapshots: Snapshots<State>,
-    /// Restored copies of a file are recognized by a hash of its extents ([`State::data_fingerprint`]). Defragmentation
-    /// replaces extents, but must not change that hash. So each defragmented file has a *correction* here, which is
-    /// added to the hash. Since format 12.
+    /// A restore leaves a live file in place if its restored copy has the same *fingerprint*, a hash of the extents
+    /// ([`State::data_fingerprint`]). Defragmentation replaces extents but not the content. So each defragmented file
+    /// has a *correction* here, a number that is added to the hash to keep the fingerprint as it was. Since format 12.
     pub(super) corrections: HashedMap<Ino, u128>,
     /// The records that help mounts through outages. Since format 13.
     pub(super) outages: Outages,
@@ -272,8 +272,8 @@ impl State {
 
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // These two parts are optional in every format. If one is absent, it adds nothing, so that the hash equals that
-        // of the releases that do not know the part.
+        // The witnesses and `early_deletion` are optional in every format. An absent part adds nothing, so that the
+        // hash equals that of the releases that do not know the part.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));
@@ -301,8 +301,8 @@ impl State {
             _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
         };
 
-        // The later parts, in the order of their formats: delegations, snapshots, losses, corrections, outages. The
-        // first two came in consecutive formats, so the last arm has exactly the formats after `SNAPSHOTS_FORMAT`.
+        // Each later format has added a part: delegations (9), snapshots (10), losses (11), corrections (12) and
+        // outages (13). The last arm is for format 11 and all later ones.
         let delegations = self.delegations.digests();
         match format {
             ..DELEGATIONS_FORMAT => base,
@@ -560,7 +560,8 @@ impl State {
             active.insert(id, delegation);
         } else if active.contains(&id) {
             active.remove(&id);
-            // `shares` says which inodes belong to which delegation. Keep only the items of other sessions.
+            // `shares` is ordered by inode, so the items of this session are scattered over the map. They are dropped
+            // by building the map anew from the items of the other sessions.
             let old_shares = std::mem::take(shares);
             let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
             shares.extend(of_others.map(|(key, share)| (*key, *share)));

@@ -12,8 +12,8 @@ use crate::{Ino, LogIndex, Refusal};
 pub(crate) type Snapshot = snapshots::Snapshot<State>;
 
 impl State {
-    /// The hash of all the maps that the tree of a snapshot has. A snapshot records this hash when it is taken, so that
-    /// the tree can be verified later.
+    /// The hash of all the maps that the tree of a snapshot has: the five below, and [`State::corrections`]. A snapshot
+    /// records this hash when it is taken, so that the tree can be verified later.
     pub(crate) fn tree_hash(&self) -> u128 {
         let State { inodes, dentries, extents, xattrs, quotas, .. } = self;
         let digests = [inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()];
@@ -51,8 +51,9 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
-        // The tree has no snapshots of its own, but needs this one counter: how many extents had been copied between
-        // files. The estimate of a snapshot's memory subtracts the counter from that of the next newer tree.
+        // The memory that a snapshot takes depends on how many extents were copied between files from its tree to the
+        // next newer tree. `queries/snapshot_sizes.rs` computes that number as the difference of the two trees' running
+        // counts. So the tree needs this one counter, although it has no snapshots of its own.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }

@@ -4,7 +4,10 @@
 //! its lock is split into two ranges, and [`InodeLocks::grant_waiters`] gives B its lock.
 //!
 //! There are two *families* of locks, which never conflict with each other: POSIX locks (`fcntl(2)`), and flocks
-//! (`flock(2)`). Ranges include their end. The `generation` of a lock is its fencing token.
+//! (`flock(2)`). Ranges include their end.
+//!
+//! The `generation` of a lock is its fencing token. Tokens rise over all inodes together, so the caller passes in
+//! `next_token`, the lowest token that an exclusive grant may get.
 
 use crate::{Broken, LockHolder, LockMode, LockOwner, LockRange, SessionId, ensure};
 use keelfs_base::limits::LOCKS_PER_INODE_MAX;
@@ -86,8 +89,10 @@ impl InodeLocks {
         self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(would_split)
     }
 
-    /// Append a request to the queue. If the owner already holds a flock, it loses that lock while it waits for the
-    /// other mode.
+    /// Append a request to the queue.
+    ///
+    /// An owner that holds a flock, and has to wait for the other mode, loses its lock meanwhile, as `flock(2)` allows.
+    /// Otherwise two owners of a shared flock that both ask for an exclusive one would wait for each other forever.
     pub fn queue(&mut self, request: &LockHolder) {
         if matches!(request.owner, LockOwner::Flock(_)) {
             self.clear(request);
@@ -161,9 +166,12 @@ impl InodeLocks {
     /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
     ///
     /// The list is for the detection of deadlocks, which also follows the blockers of each blocker. So the list may
-    /// omit owners that this detection reaches anyway. The search goes backwards through the queue, and stops at an
-    /// exclusive waiter whose range contains that of the request. Whatever else blocks the request overlaps that waiter
-    /// too. So it either blocks the waiter, or belongs to the waiter's owner, who is in the list already.
+    /// omit owners that block an owner in the list.
+    ///
+    /// For example, A holds a range, B and then C wait for it exclusively, and D requests a part of it. The search goes
+    /// backwards through the queue, and stops at C, from which the detection reaches B and A. The same holds for any
+    /// exclusive waiter whose range contains the requested one: each earlier waiter or held lock that blocks the
+    /// request either blocks that waiter too, or has the same owner as that waiter.
     fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         let earlier_waiters = self.waiting.iter().take(position).rev();
@@ -184,7 +192,7 @@ impl InodeLocks {
     }
 
     /// Grant all requests that are not blocked, in order. Every change must end with this call, so that every remaining
-    /// waiter is blocked (L4). `next_token` is as for [`InodeLocks::grant`].
+    /// waiter is blocked (L4).
     pub fn grant_waiters(&mut self, next_token: u64) {
         let mut position = 0;
         while let Some(waiter) = self.waiting.get(position).copied() {
