@@ -5,11 +5,16 @@
 //! client sends an `Append` with the sequence number 7, loses its connection, and sends the request again. The log then
 //! has the request twice, but the second entry only returns the kept result of the first.
 //!
-//! * A request is not executed if its session has ended, or if its client has abandoned it: its sequence number is
-//!   below `first_outstanding`.
-//! * A request is refused for the moment if its session keeps too many results already, or if it needs an inode that a
-//!   mount has borrowed for write-behind. In the latter case the delegation is *recalled*: the mount is asked to return
-//!   it. These two refusals are not kept, so the request may be executed when it arrives again.
+//! A request is not executed if its session has ended, or if its client has abandoned it: its sequence number is below
+//! `first_outstanding`.
+//!
+//! A refusal is kept like any other result. But two refusals hold only for the moment, and are not kept, so that the
+//! request may be executed when it arrives again:
+//!
+//! * `TooManyOutstanding`: the session keeps too many results already.
+//! * `Delegated`: another mount has something that the request needs. That is an inode or space in a quota, which the
+//!   mount has taken for write-behind, or a lock of a mount that has long been silent. The refusal also *recalls* it:
+//!   the state records the need, so that the mount returns its delegation, or the leader ends the silent session.
 
 use super::cas::PutTarget;
 use super::names::RequestedMode;
@@ -48,7 +53,8 @@ impl State {
             clock: self.clock,
             session: request.session,
             credentials: request.credentials,
-            // These two fields have other values only for the queued changes of write-behind.
+            // Only the queued changes of write-behind share a body with other commands, and bring the number of the
+            // inode that they create.
             body_offset: 0,
             made: None,
         };
@@ -112,13 +118,15 @@ impl State {
     }
 
     fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
-        // When the session of a mount expires, its results are still kept, so a repeated request can be answered.
+        // The session of a mount may expire before the result of a request has reached the mount. So the state keeps
+        // the results of such a session, and a repeated request can learn whether it was executed.
         if let Some(ended) = self.outages.ended.get(&request.session) {
             return self.outcome_after_end(ended, request);
         }
         let session = self.renew_session(entry, request)?;
 
-        // The entries of a write-behind queue are executed once by their own numbers, and need no kept results.
+        // A mount with write-behind numbers its `Queued` commands itself, and `apply_queued` executes each number only
+        // once. So these commands need no kept results.
         if let Command::Queued(queued) = &request.command {
             self.check_body_and_format(&request.command, body_length)?;
             return self.apply_queued(entry, queued);
@@ -142,12 +150,12 @@ impl State {
         self.recall_and_refuse(self.conflicts(command))?;
         let outcome = self.check_body_and_format(command, body_length).and_then(|()| self.execute(entry, command));
 
-        // A quota may have refused the command only because delegations have reserved space in it. Then these
-        // delegations are recalled, and the result is not kept either.
+        // Delegations reserve space in quotas. If a quota has refused the command, that space may be what it lacks. So
+        // recall these delegations, and refuse the command only for the moment.
         self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
         // A lock may have been refused because of a lock of an overdue mount: one that has been silent beyond the
         // lifetime of its session. Such a session lives on only while no other client needs what it holds. A recall
-        // records that need, so that the leader ends the session. This refusal is not kept either.
+        // records that need, so that the leader ends the session. This refusal too holds only for the moment.
         if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
             let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
             if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
@@ -262,7 +270,7 @@ impl State {
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
             Command::RegisterMount(profile) => self.register_mount(entry, profile),
             Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
-            // A barrier matters only to the leader, and changes nothing in the state.
+            // A barrier makes the leader refuse the commands that were sent before it. The state does not change.
             Command::Barrier => Ok(Reply::Done),
             // The snapshot commands that the leader proposes are only valid outside sessions.
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),

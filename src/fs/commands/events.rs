@@ -40,8 +40,8 @@ impl State {
         }
     }
 
-    /// Record an event at each name of an inode. If there are too many names, the events become incomplete, and
-    /// [`State::event_site`] then lets no event be recorded at a name.
+    /// Record an event at each name of an inode. If the inode has too many names, mark the events of the entry as
+    /// incomplete instead. The loop then records nothing, because [`State::event_site`] returns `None`.
     pub(super) fn record_event(&mut self, kind: EventKind, ino: Ino) {
         // The root has no name in any directory, so the loop below would record nothing for it.
         if ino == Ino::ROOT {
@@ -71,8 +71,9 @@ impl State {
         }
     }
 
-    /// Give the events of this entry the current versions of their inodes. An event copies the version when it is
-    /// recorded, so a command that changes a version after that must call this.
+    /// Give the events of this entry the current versions of their inodes. An event has the version that its inode had
+    /// when the event was recorded. So a command that sets a version afterwards must call this. An example is a
+    /// truncation to the same size, which gives the file its old version back.
     pub(super) fn update_recorded_versions(&mut self) {
         for event in &mut self.events.list {
             event.version = self.inodes.get(&event.ino).map_or(event.version, |inode| inode.version);

@@ -1,15 +1,16 @@
 //! Quotas: how much may be below a directory.
 //!
-//! A quota limits the number of names and bytes below a directory, at any depth. The state keeps both numbers up to
-//! date for each directory: its [`Total`]. A command that would take a total beyond its quota is refused, on all mounts
-//! alike. If several directories above a file have quotas, each of them holds.
+//! A quota limits the number of names and bytes below a directory, at any depth. These two numbers are the [`Total`] of
+//! the directory. While any quota exists, the state keeps the totals of all directories up to date. A command that
+//! would take a total beyond its quota is refused, on all mounts alike. If several directories above a file have
+//! quotas, each of them holds.
 //!
 //! A total may exceed its quota already, as after the quota was lowered. Then nothing is deleted, and deleting,
 //! shrinking and overwriting still work. Only a command that makes the total grow is refused.
 //!
-//! Each name counts, and with each name of a file its bytes of data. Holes do not count, nor do files without a name.
-//! So a file with names in two directories counts in both, because either name may remain when the other is deleted. If
-//! the file counted only at its first name, a user could link it into a full directory, and then delete the first name.
+//! A file counts once for each of its names, each time with all its bytes of data. Holes do not count, nor do files
+//! without a name. So a file with names in two directories counts in both. If the file counted only at its first name,
+//! a user could link it into a full directory and then delete the first name, and so exceed that directory's quota.
 //!
 //! Cost: a write to a file updates the totals above each of its names. So while there are quotas, a file gets at most
 //! [`LINKS_WITH_QUOTAS_MAX`] names.

@@ -134,13 +134,14 @@ impl State {
             self.check_quotas_for_range(to.ino, to.offset..end, data_bytes)?;
         }
 
-        // A copy is recognized by its fingerprint: the hash of its extents, plus a *correction* if the file was
-        // defragmented. A complete copy must have the fingerprint of its source, so a target without data takes over
-        // the source's correction.
+        // Restores recognize an unchanged copy of a file by its fingerprint: the hash of its extents, plus a
+        // *correction* if the file was defragmented. So a copy of a whole file needs the correction of its source too.
+        // Such a copy may take several commands, and the first of them finds a target without data.
         if self.file(to.ino)?.allocated() == 0 {
             self.corrections.set(to.ino, correction);
         }
-        // The estimate of the snapshots' memory needs the number of copied extents.
+        // Copied extents change the live tree's index of bodies, so the snapshots share less of that index with the
+        // live tree. The estimate of their memory counts that.
         self.snapshots.note_shared(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);

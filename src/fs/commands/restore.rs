@@ -1,15 +1,17 @@
 //! The steps of a restore, which only root may send.
 //!
 //! Programs must not see half a tree. So the client first builds the tree below a hidden directory, with the steps
-//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible: `Rename` or `Replace` gives it its
-//! final name, and `Exchange` or `Merge` moves its entries into the directory that contains it. In a last step, `inner`
-//! is the hidden directory (or a single hidden file), which has the name `name` in `directory`.
+//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible. In that step, `inner` is the hidden
+//! directory (or a single hidden file), which has the name `name` in its parent `directory`:
+//!
+//! * `Rename` or `Replace` gives `inner` its final name.
+//! * `Exchange` or `Merge` moves the entries of `inner` up into `directory`.
 //!
 //! Quotas refuse none of the steps that build the tree, for two reasons. The new tree needs its space beside the one
 //! that it replaces. And a saved tree may hold what new writes could not create: more than a quota that was lowered
 //! since, or a file with more names than are allowed while there are quotas. Only the last step checks the quotas, as
-//! if the old tree were deleted already. It compares them with *totals*: the numbers of names and bytes below a
-//! directory.
+//! if the old tree were deleted already. A quota limits the *total* of its directory: the numbers of names and bytes
+//! below the directory.
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};
@@ -132,7 +134,8 @@ impl State {
         // A restore may exchange more names than the command `ExchangeEntries` may.
         self.check_exchange(outer, name, inner, RESTORED_BYTES_MAX)?;
 
-        // If `outer` gets a new quota, only the quotas above it are checked.
+        // A new quota of `outer` was saved with the tree, which may have exceeded it even then. That must not fail the
+        // restore, and the old quota ends. So in that case only the quotas above `outer` are checked.
         let lowest_checked = if quota.is_some() { self.derived.parent(outer) } else { Some(outer) };
         if let Some(lowest) = lowest_checked {
             let new = self.derived.total(inner);
@@ -150,9 +153,9 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check that the quotas at and above `lowest` allow the tree `new` in place of the tree `old`. Their totals
-    /// contain both trees already, and also `deleted_later`, which belongs to neither tree, and which the client
-    /// deletes after the restore.
+    /// Check that the quotas at and above the directory `lowest` allow the tree `new` in place of the tree `old`. The
+    /// totals of these directories contain both trees already. They also contain `deleted_later`, which belongs to
+    /// neither tree, and which the client deletes after the restore.
     fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, deleted_later: Total) -> Result<(), Refusal> {
         for directory in self.derived.upwards(lowest) {
             let before_restore = self.derived.total(directory).minus(new).minus(deleted_later);

@@ -7,9 +7,10 @@
 //! That is safe because bodies never change. Wherever the file still refers to the bytes that the leader has read, it
 //! may refer to their copy instead. All other ranges were changed meanwhile, and stay as they are.
 //!
-//! A file that was restored from a snapshot is recognized as a copy by its *fingerprint*: the sum of the hashes of its
-//! extents. A rewrite changes the extents but not the content, so it must not change the fingerprint. Therefore each
-//! rewritten file has a *correction*, a number that is added to the sum, and makes up for what rewrites have changed.
+//! The state has no bytes of files to compare. So a restore, and a comparison of snapshots, tell that one file is an
+//! unchanged copy of another by their *fingerprints*. A copy shares the extents of its source, and a fingerprint is the
+//! sum of the hashes of a file's extents. A rewrite gives a file other extents, which would make the file look changed.
+//! So each rewritten file has a *correction*: a number that is added to the sum, and keeps the fingerprint as it was.
 
 use crate::state::hash::hash_of;
 use crate::state::records::Extent;
@@ -58,8 +59,9 @@ impl State {
     /// Put a new extent in place of the old ones, and adjust the correction so that the file keeps its fingerprint.
     fn move_range(&mut self, ino: Ino, start: u64, extent: Extent) {
         let end = extent.end(start);
-        // An old extent that reaches beyond the range is cut, and its remainder has a new hash. `hash_of_extents`
-        // counts every extent that overlaps its range, so one more byte on each side includes the whole remainders.
+        // The move also changes the extents that it cuts. If 40..50 is moved out of an extent 0..100, the remainders
+        // 0..40 and 50..100 have new hashes too. They lie outside the range, but overlap 39..51, and `hash_of_extents`
+        // hashes each overlapping extent as a whole. So the range is widened by one byte on each side.
         let hash_around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
 
         let before = hash_around(self);

@@ -3,8 +3,8 @@
 //!
 //! A *schedule* takes a snapshot at intervals, and keeps a number of its newest ones. When disks, memory or the list of
 //! snapshots are full, the oldest scheduled snapshots are deleted *early*: before their schedule would delete them.
-//! Manual snapshots are never deleted in this way. The newest snapshot of each schedule is *spared* too, because it may
-//! have the last copy of files that were deleted by mistake.
+//! Manual snapshots are never deleted early. Nor is the newest snapshot of each schedule, which is called *spared*: it
+//! may have the last copy of files that were deleted by mistake.
 //!
 //! Whether another snapshot fits into memory and on the disks takes long to compute. So the leader decides that before
 //! it proposes the command, and the command carries the result as its [`Verdict`].
@@ -79,9 +79,9 @@ impl State {
         // A refusal must delete no snapshot. So all changes go to a clone, which replaces the original at the end.
         let mut snapshots = self.snapshots.clone();
         self.make_room_for_snapshot(&mut snapshots, entry, schedule, verdict)?;
+        // An inode in a snapshot is addressed by one 64-bit number with two parts: a number that identifies the
+        // snapshot, and the inode's number in the live tree. Both must fit into their bits.
         let number = free_number(&snapshots).ok_or(TOO_MANY)?;
-        // The number of an inode in a snapshot consists of the snapshot's number, and of the inode's number in the live
-        // tree. The latter must fit into the bits of `INODE_MASK`.
         if self.next_ino > INODE_MASK {
             return Err(TOO_MANY);
         }
@@ -94,6 +94,7 @@ impl State {
             index: entry.index,
             cluster: entry.now,
             clock: entry.clock,
+            // The number of extents copied between files so far, for the estimate of the snapshots' memory.
             shared_extents: snapshots.counters.shared_extents,
             hash: tree.tree_hash(),
         };
@@ -153,8 +154,9 @@ impl State {
         }
     }
 
-    /// The tree for a new snapshot: the live tree without its orphans. Each deleted file is an orphan for some seconds,
-    /// and a snapshot would keep its data although nobody could reach it.
+    /// The tree for a new snapshot: the live tree without its orphans. A deleted file stays an orphan for some seconds,
+    /// until all mounts have reported that they do not use it. In a snapshot, it would keep its data although no name
+    /// leads to it.
     fn tree_to_keep(&self) -> State {
         let mut tree = self.clone();
         if self.format >= NO_ORPHANS_FORMAT {
@@ -201,7 +203,7 @@ impl State {
             return Ok(());
         }
 
-        // No snapshot is taken if the tree has not changed since the schedule's last one.
+        // No snapshot is taken if users would see no difference from the schedule's last snapshot.
         let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
         let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };

@@ -103,7 +103,8 @@ impl State {
     }
 
     /// One page of a listing. Each entry has a *cookie*, its position in the directory, and the page begins after the
-    /// cookie `after`. The answer's `end` is the cookie that the next new entry will get.
+    /// cookie `after`. The answer's `end` is the cookie that the next new entry will get. A mount ends a listing at the
+    /// `end` of its first page, and so leaves out the entries that are created during the listing.
     fn read_directory(&self, ino: Ino, after: u64, limit: u32) -> Result<Answer, Refusal> {
         let end = self.directory(ino)?.cookie_next();
         let limit = (limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX);

@@ -5,8 +5,9 @@
 //! first asks [`State::blockers`], and *recalls* A's delegation: it asks A to send its queue and to return its inodes.
 //! The node answers when A has done so.
 //!
-//! A mount with a delegation is its *holder*. A holder that is silent beyond the lifetime of its session is *overdue*.
-//! If the session ends before the delegation is returned, the queued changes are gone, and the state records a *loss*.
+//! A mount with a delegation is the *holder* of the borrowed inodes. A mount that is silent beyond the lifetime of its
+//! session is *overdue*: its session may live on, but only until another client needs its delegation or its locks. If
+//! the session ends before the delegation is returned, the queued changes are gone, and the state records a *loss*.
 
 use crate::interface::query_description::Needs;
 use crate::state::State;
@@ -42,9 +43,9 @@ impl State {
             }
         }
 
-        // An overdue mount keeps its locks only while nobody needs them. A test of a lock writes no entry, so the
-        // leader would not learn that the lock is needed. Therefore such a mount blocks the test, even without a
-        // delegation, and the recall tells the leader. The pid plays no part in conflicts.
+        // A test may find a conflicting lock of an overdue mount. The leader ends that mount's session only when the
+        // state records that the lock is needed. A query records nothing, but a recall is a log entry. So the overdue
+        // mount is reported as a blocker, even if it has no delegation. The pid plays no part in conflicts.
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }
@@ -62,8 +63,8 @@ impl State {
             // For the client, `root` has no parent but itself.
             Needs::WithParent(ino) if ino != root => [ino].into_iter().chain(self.parent_of(ino)).collect(),
             Needs::Inode(ino) | Needs::WithParent(ino) => vec![ino],
-            // A client can queue a change of an existing name only if it also holds the inode at that name. So the
-            // directory is needed only if the name is free.
+            // To queue the removal or replacement of a name, a mount must have borrowed the inode at that name, so that
+            // inode is enough. A free name has no inode, and the holder of the directory may have created the name.
             Needs::Name(parent, name) => vec![self.dentry(parent, name).map_or(parent, |found| found.ino)],
             Needs::Path(path) => self.deepest_on(root, path),
             Needs::Listing(ino) => {
@@ -77,9 +78,12 @@ impl State {
         }
     }
 
-    /// The inodes that the lookup of a path needs: those at which the walk turns back with `..`, and the one at which
-    /// it ends. If a name is missing, the walk ends at the directory that lacks the name. The directories above these
-    /// inodes need no recall, because no queued change can move or remove them.
+    /// The inodes that the lookup of a path needs: the deepest ones of its walk. For `a/b/../c`, these are `a/b`, where
+    /// the walk turns back, and `a/c`, where it ends. If a name is missing, the walk ends at the directory that lacks
+    /// the name.
+    ///
+    /// The directories above these inodes, here `a`, need no recall. The rename of a directory is never queued. And
+    /// only an empty directory can be removed, so a mount would first have to borrow and remove the deepest inode.
     fn deepest_on(&self, root: Ino, path: &[u8]) -> Vec<Ino> {
         let mut deepest = Vec::new();
         let mut at = root;
@@ -98,7 +102,7 @@ impl State {
     }
 
     /// When a delegation last ended without being returned, and so perhaps with queued changes. Zero if no such end is
-    /// on record. Earlier formats keep no list of losses, but only the time of the latest one, in `abandoned`.
+    /// on record. Before format 11, the state has no list of losses, but only the time of the latest, in `abandoned`.
     pub fn last_abandoned(&self) -> Timestamp {
         self.recorded_losses().map(|loss| loss.time).fold(self.delegations.abandoned, Timestamp::max)
     }
@@ -124,8 +128,8 @@ impl State {
     /// The delegations whose holders have renewed their sessions within the last `ns` nanoseconds.
     pub fn delegations_heard_within(&self, ns: u64) -> Vec<LogIndex> {
         let since = self.cluster.0.saturating_sub(ns);
-        let is_heard = |id| self.sessions.get(id).is_some_and(|session| session.last_seen.0 >= since);
-        self.delegations.active.iter().filter(|(id, _)| is_heard(id)).map(|(_, delegation)| delegation.id).collect()
+        let is_recent = |id| self.sessions.get(id).is_some_and(|session| session.last_seen.0 >= since);
+        self.delegations.active.iter().filter(|(id, _)| is_recent(id)).map(|(_, delegation)| delegation.id).collect()
     }
 
     /// All delegations, for operators. Each is shown with the path of its oldest inode, which has the lowest number,

@@ -14,8 +14,9 @@
 //! contains the fields of the state that are not in maps, and the expected hash. The indexes that can be computed from
 //! the maps (`State::derived`) are not exported.
 //!
-//! The snapshots of the tree come last, the newest first. Each is stored as its differences from the next newer tree,
-//! in `Older` items.
+//! The state also contains the snapshots of the tree, which users take. In the rest of this file, "snapshot" means one
+//! of those. They come last, the newest first. Each is stored in `Older` items, as its differences from the next newer
+//! tree, which for the newest snapshot is the live tree.
 //!
 //! The importer checks that an export has a format that this build supports, starts with its header and finishes with
 //! `End`, and that the imported state has the hash that the header names. Among the numbered invariants of [`State`],
@@ -320,7 +321,8 @@ impl Importer {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
             Some((_, newer)) => newer.frozen(&record),
-            // The first snapshot is a clone of the live state, which is complete by now. The clone needs the indexes.
+            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. The clone takes
+            // over indexes of the live tree, so those are computed now.
             None => {
                 self.state.derived = self.state.compute_derived();
                 self.state.frozen(&record)
@@ -342,7 +344,9 @@ impl Importer {
         self.state.applied = header.applied;
         self.state.cluster = header.cluster;
         self.state.wall = header.wall;
-        // The leader's unadjusted clock is not exported. The wall time stands in for it until the next entry.
+        // `clock` is the leader's wall clock at the last entry, and `wall` is the time that the entry gave to changed
+        // files, which follows `clock`. Only `wall` is exported. That cannot make replicas differ, because the next
+        // entry sets `clock` anew before its command is executed.
         self.state.clock = header.wall;
         self.state.next_ino = header.next_ino;
         self.state.next_node = header.next_node;
@@ -375,7 +379,7 @@ impl Importer {
 }
 
 impl State {
-    /// Add the data of an item to its map. The derived indexes are computed at the end.
+    /// Add the data of an item to its map. The importer computes the derived indexes once all maps are complete.
     fn import(&mut self, item: Item) -> Result<(), Broken> {
         match item {
             // The importer handles these items itself.

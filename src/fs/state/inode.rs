@@ -53,11 +53,10 @@ pub(crate) struct RareFields {
     pub(crate) deadline: ExpirySetting<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
-    /// This field has two meanings, depending on the type of the inode:
+    /// Storage for two values, of which no inode needs both. Read it through these functions:
     ///
-    /// * For a directory, it is the last entry that moved the directory ([`Inode::moved`]).
-    /// * For any other inode, it is the version that a file must have if this inode is next renamed over that file
-    ///   ([`Inode::replace_if`]).
+    /// * [`Inode::replace_if`], unless the inode is a directory: the precondition of its next rename.
+    /// * [`Inode::moved`], for a directory: the last entry that moved the directory.
     pub(crate) replace_if: Option<LogIndex>,
 }
 
@@ -146,8 +145,8 @@ impl Inode {
         self.rare.get().deadline.get()
     }
 
-    /// Whether the inode has its deadline from a folder for temporary files. Such a deadline holds only inside the
-    /// folder.
+    /// Whether the inode has its deadline from a folder for temporary files. Such a deadline ends when the inode is
+    /// moved out of the folder.
     pub(crate) fn expires_inside(&self) -> bool {
         self.rare.get().deadline.inside().is_some()
     }
@@ -170,19 +169,22 @@ impl Inode {
         self.rare.get().ephemeral
     }
 
-    /// The precondition of the next rename: the version that the replaced file must have, or 0 if the new name must be
-    /// free. A directory has no such precondition.
+    /// The precondition of this inode's next rename, as `user.keelfs.replace-if` sets it: the version that the file at
+    /// the new name must have, or 0 if that name must be free. A directory has no such precondition.
     pub(crate) fn replace_if(&self) -> Option<LogIndex> {
         self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
-    /// For a directory, the last entry that gave it another name, or exchanged all its entries with those of another
-    /// directory. 0 if there was no move, or the inode is no directory. An entry may also count as a move if it ends
-    /// deadlines that inodes below the directory had from a folder, so that the next backup saves these inodes.
+    /// The last log entry that *moved* this directory. 0 if there was no move, or the inode is no directory.
     ///
-    /// A move changes the paths of all inodes below the directory, but not these inodes themselves. Incremental backups
-    /// find them by this value. Moves before format 5 are not recorded, so the entry that raises the state to that
-    /// format counts as a move of the root.
+    /// An incremental backup finds changed inodes by their field `change`. But the rename of a directory gives all
+    /// inodes below it new paths without changing that field. So the backup also saves everything below a directory
+    /// that was moved since the previous backup. These count as moves:
+    ///
+    /// * The directory gets another name, or exchanges all its entries with those of another directory.
+    /// * Inodes below the directory lose the deadlines that they had from a folder for temporary files, and the backup
+    ///   would otherwise miss that.
+    /// * For the root: the state is raised to format 5. Earlier formats record no moves, so any may have happened.
     pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }

@@ -49,10 +49,14 @@ impl State {
         let quotas = self.quotas.verified_diff(&newer.quotas);
         let corrections = self.corrections.verified_diff(&newer.corrections);
 
-        // All differing dentries are removed before any is added, because the import also maintains an index of the
-        // names by *cookie*, their position in the directory. After two directories have exchanged their entries, one
-        // cookie can belong to the name `a` in the newer tree, and to `b` in this tree. If the import added `b` first,
-        // the removal of `a` would then delete that cookie, and with it `b`, from the index.
+        // The import also maintains an index of each directory's names by *cookie*, their position in the directory.
+        // After two directories have exchanged their entries, cookie 1 of a directory can belong to `a` in this tree,
+        // and to `b` in the newer tree. In the order of the names, the import would then:
+        //
+        // 1. add `a`, and let cookie 1 point to it;
+        // 2. remove `b`, and delete cookie 1 from the index, so that listings would lack `a`.
+        //
+        // Therefore all differing dentries are removed before any is added.
         let removed_dentries = dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None)));
         let added_dentries =
             dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old))));
@@ -67,8 +71,8 @@ impl State {
             .chain(corrections.map(|(ino, old, _)| Older::Correction(*ino, old.copied())))
     }
 
-    /// Apply one difference to the tree of a snapshot. Dentries and extents go through the functions that also update
-    /// their indexes. The other maps are set directly, because a snapshot has no indexes for them.
+    /// Apply one difference to the tree of a snapshot. Such a tree has only the indexes that are derived from dentries
+    /// and extents. So these two go through functions that update the indexes, and the other maps are set directly.
     pub(super) fn put_older(&mut self, item: Older) {
         match item {
             Older::Inode(ino, inode) => self.inodes.set(ino, inode),

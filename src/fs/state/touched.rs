@@ -6,12 +6,13 @@
 //! file touches that inode, and an `Unlink` touches that name, so either entry invalidates the answer. A command may
 //! touch more than it changes, but never less.
 //!
-//! Two rules keep the lists of objects short:
+//! Two rules connect inodes and names:
 //!
-//! * An answer about an inode also depends on the inode's names. So a command that changes a file by its name, as `Put`
-//!   does, touches only that name, and need not know the number of the inode at the name.
-//! * A command that touches a name also touches its directory. So an answer about a file with many names lists only the
-//!   first names, and the directories of the others.
+//! * An answer about an inode also depends on each name that refers to the inode. For example, `Put` replaces the
+//!   content of the file `/a`, but the command has no inode number, and touches only the name and its directory. That
+//!   still invalidates the cached attributes of the file.
+//! * A command that touches a name also touches its directory. So an answer about a file with many hard links need not
+//!   list them all. It lists [`DEPENDENT_NAMES_MAX`] names, and instead of the remaining names only their directories.
 
 use super::State;
 use crate::interface::description::Operand;
@@ -118,6 +119,7 @@ impl State {
             || matches!(query, Query::Snapshots { .. }) || query.inode().and_then(Ino::snapshot).is_some();
         let mut found = Vec::new();
         match (query, answer) {
+            // The inode may be created later, and a command such as `Make` does not touch the inode that it creates.
             (_, Err(Refusal::NoSuchInode)) => return None,
             _ if is_about_snapshots() => found.push(SNAPSHOTS),
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
@@ -168,8 +170,8 @@ impl State {
         (found.len() <= OBJECTS_MAX).then_some(())
     }
 
-    /// Whether this inode exists, and has neither extended attributes nor access lists. The inode may be in a snapshot,
-    /// whose tree stores it under the number that it had in the live tree.
+    /// Whether this inode exists, and has no extended attributes, which include access lists. The inode may be in a
+    /// snapshot, whose tree stores it under the number that it had in the live tree.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
         self.tree_of(ino).and_then(|tree| tree.inode(ino.live())).is_ok_and(|inode| inode.xattr_bytes == 0)
     }

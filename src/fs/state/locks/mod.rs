@@ -1,9 +1,12 @@
 //! Replicated advisory locks: `flock(2)`, `fcntl(2)` record locks and open file description locks, over all inodes.
 //!
 //! A lock belongs to an *owner* within a session: a process, or an open file. It covers a range of one inode, and is
-//! shared or exclusive. The two families (POSIX and flock) never conflict. A request that conflicts is refused or
-//! queued. A command that releases a lock also grants the queued requests that it unblocks, in order, so every replica
-//! grants the same ones.
+//! shared or exclusive. The locks of `flock(2)` are *flocks*, and all others are *POSIX locks*. A flock never conflicts
+//! with a POSIX lock. A request that conflicts is refused or queued. A command that releases a lock also grants the
+//! queued requests that it unblocks, in order, so every replica grants the same ones.
+//!
+//! Each exclusive grant gets a *fencing token*, which the code also calls its `generation`: a number above those of
+//! earlier grants, by which other services can refuse a former holder.
 //!
 //! Deliberately absent: time. A lock ends when its owner releases it or its session ends; only sessions time out.
 //!
@@ -15,14 +18,15 @@
 //!   lock meanwhile. If the request is refused, the owner keeps the old lock, so a refusal changes nothing.
 //!   (`flock(2)`, section NOTES, allows the lock to be lost in both cases.)
 //! * Deadlocks are detected among POSIX owners, over all inodes, when a request is about to wait (`fcntl(2)`, EDEADLK).
-//!   An owner is a process, so its threads are not distinguished, as on Linux. The queue keeps its order, so a request
-//!   waits for earlier waiters as well as for holders. For example, B is queued for a lock and also waits for process
-//!   A. If A asks for that lock, it would queue behind B, and is refused. Linux would let A wait: there, the first
-//!   waiter to wake up gets the lock, so only holders count.
-//! * Each exclusive grant gets a fencing token, which the code also calls its `generation`. The token is the index of
-//!   the grant's entry. But one entry can grant many locks, so a token is always at least the previous token plus one.
-//!   All inodes share this sequence, so that tokens also rise when another inode takes the name of a lock file. Before
-//!   [`TOKENS_FORMAT`], each inode counts its own grants instead. When ranges are merged, the highest token applies.
+//!   The threads of a process are one owner, as on Linux. The queue keeps its order, so a request waits for earlier
+//!   waiters as well as for holders. For example:
+//!   1. Process A holds the lock X, and process C holds the lock Y.
+//!   2. One thread of process B waits for X, and another one for Y.
+//!   3. A asks for Y. A would queue behind B, which waits for A, so the request is refused. Linux would let A wait,
+//!      because on Linux any waiter may get Y next, and so only the holder C counts.
+//! * A fencing token is the index of the grant's entry, or the previous token plus one if that is higher, as when one
+//!   entry grants several locks. All inodes share this sequence, so that tokens also rise when a lock file is replaced
+//!   by another inode. When ranges are merged, the highest of their tokens applies.
 //! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every
 //!   change copies all of them; [`LOCKS_PER_INODE_MAX`](keelfs_base::limits::LOCKS_PER_INODE_MAX) limits that.
 
@@ -43,8 +47,9 @@ use inode::Claimant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From this format of the state on, fencing tokens follow the log index. Such a token is above all the tokens that an
-/// inode has counted before: each earlier grant was requested by an entry of its own, so no count exceeds the index.
+/// From this format of the state on, fencing tokens follow the log index. In earlier formats, each inode counts its
+/// own exclusive grants, and the count is the token. Tokens still rise across the upgrade: each counted grant was
+/// requested by an entry of its own, so no count exceeds the log index.
 pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
