@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The most memory for the extents, free names and extended attributes of a shadow.
+/// The most memory for the extents, settled names and extended attributes of a shadow.
 const BYTES_MAX: usize = 16 << 20;
 /// What one of these items counts towards [`BYTES_MAX`], without the value of an attribute.
 const ITEM_BYTES: usize = 128;
@@ -45,7 +45,8 @@ pub struct DelegationStatus {
     /// Why the holder is asked to return the delegation, if it is. For a session without a delegation, `Cause::View`
     /// here means that no delegation may begin now, because a view is waiting for all delegations to end.
     pub recalled: Option<Cause>,
-    /// The leader's clock at the latest entry of the session's queue.
+    /// The leader's clock at the latest entry of the session's queue. The holder chooses the times of its queued
+    /// changes, and estimates the leader's clock for that from `clock` and `answered`.
     pub clock: Timestamp,
     /// The leader's clock when it responded. Earlier releases decode the status without this field, so the field is
     /// sent separately, in the body of the response. `None` if the leader has not sent it.
@@ -85,9 +86,9 @@ pub struct Shadow {
     /// The directories of which the shadow has all entries: those that were empty when they were granted, or were
     /// created since. The set also contains the inodes that are no directories, which have no entries.
     complete: BTreeSet<Ino>,
-    /// Names at which the cluster has nothing that the shadow lacks, in directories that are not `complete`. Such a
-    /// name is free unless `state` has a dentry for it.
-    free: BTreeSet<(Ino, Name)>,
+    /// Names that need no lookup in the cluster, in directories that are not `complete`. Such a name is free if `state`
+    /// has no dentry for it.
+    settled_names: BTreeSet<(Ino, Name)>,
     /// `numbers`, `has_quotas` and `is_scoped` are as in [`DelegationStatus`].
     numbers: Range<u64>,
     has_quotas: bool,
@@ -170,7 +171,7 @@ impl Shadow {
             state,
             session,
             complete: BTreeSet::new(),
-            free: BTreeSet::new(),
+            settled_names: BTreeSet::new(),
             numbers: 0..0,
             has_quotas: false,
             is_scoped: false,
@@ -252,7 +253,7 @@ impl Shadow {
     pub fn is_full(&self) -> bool {
         // The limit of a delegation also counts the directories above the borrowed inodes. A quarter is left for them.
         let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
-        let items = self.state.extents.len().saturating_add(self.free.len());
+        let items = self.state.extents.len().saturating_add(self.settled_names.len());
         let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);
         has_many_inodes || bytes > BYTES_MAX
     }
@@ -271,8 +272,13 @@ impl Shadow {
     /// Record that this name was free at some time after its directory was granted. No other client can have created
     /// the name since then, because only the holder changes a borrowed directory.
     pub fn note_free(&mut self, parent: Ino, name: &Name) {
+        self.settle_name(parent, name);
+    }
+
+    /// From now on, only the shadow's dentries say what is at this name.
+    fn settle_name(&mut self, parent: Ino, name: &Name) {
         if !self.complete.contains(&parent) {
-            self.free.insert((parent, name.clone()));
+            self.settled_names.insert((parent, name.clone()));
         }
     }
 
@@ -280,14 +286,14 @@ impl Shadow {
     fn knows(&self, parent: Ino, name: &Name) -> bool {
         self.complete.contains(&parent)
             || self.state.dentry(parent, name).is_some()
-            || self.free.contains(&(parent, name.clone()))
+            || self.settled_names.contains(&(parent, name.clone()))
     }
 
     /// Whether the shadow can execute a command, or what it needs first.
     pub fn plan(&self, command: &Command) -> Plan {
         let Some(queueing) = command.queueing() else { return Plan::Never };
-        // With a scoped certificate, a client may read a file without a name only if its node has seen it use the file.
-        // So the command that creates such a file must pass through the node at once.
+        // A node checks the scope of a certificate by a file's path. A file without a name has no path, so the node
+        // permits access only if it has seen the client use the file. The node would not see a queued creation.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
         // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
         // execute a command that may need more than that space.
@@ -317,8 +323,8 @@ impl Shadow {
         command: &Command,
     ) -> Result<(Reply, Change), Refusal> {
         let mut time = self.state.next_wall(time);
-        // The cluster refuses a queued change whose time equals the ctime of an inode that the change uses. That can
-        // happen after a clock was set back, so such times are skipped.
+        // Mounts recognize newer attributes by their ctime, so the cluster refuses a queued change whose time equals
+        // the ctime of an inode that the change uses. Such times occur after a clock was set back, and are skipped.
         let used = self.state.uses(command);
         while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
             time = time.after(1);
@@ -344,9 +350,9 @@ impl Shadow {
         let reply = self.state.execute(&entry, command)?;
 
         self.state.wall = time;
-        // From now on only the shadow's dentries say what is at these names: a name that the command removed is free.
+        // The command may have removed a name. The shadow must then know that the name is free.
         for (parent, name) in names_in(command) {
-            self.note_free(parent, name);
+            self.settle_name(parent, name);
         }
         if let Some(ino) = made {
             self.numbers.next();
@@ -366,8 +372,8 @@ impl Shadow {
                 None => self.knows(*parent, name).then(|| self.state.answer(query)),
             },
             Query::ReadDirectory { ino, .. } => self.complete.contains(ino).then(|| self.state.answer(query)),
-            // The shadow finds the parent only if it has both directories. So an error means that only the cluster
-            // knows.
+            // The shadow finds the parent only if it has both the inode and its parent. So an error means that only the
+            // cluster knows.
             Query::Parent { .. } => self.state.answer(query).ok().map(Ok),
             // Only the cluster can compute the virtual attributes, `user.keelfs.*`.
             Query::Xattr { name, .. } if syntax::virtual_name(name).is_some() => None,

@@ -91,16 +91,17 @@ impl State {
     pub(super) fn put_file(&mut self, entry: &Entry, target: PutTarget, source_name: &Name, source: Ino) -> Outcome {
         // A check may still fail after the first change, so the changes go to a clone.
         let mut after = self.clone();
-        // The source is removed first, so that quotas count the content once. `self` still has the source's extents.
+        // The source is removed first, so that quotas count the content once. That may delete the source from `after`,
+        // so its inode and its extents are read from `self`, which is still unchanged.
         after.unlink(entry, target.parent, source_name, Some(source))?;
-        let content = self.file(source)?;
-        let ino = after.file_to_put(entry, target, content.allocated())?;
+        let source_inode = self.file(source)?;
+        let ino = after.file_to_put(entry, target, source_inode.allocated())?;
         after.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
             for (start, extent) in self.extents_of(source) {
                 state.put_extent(ino, start, extent);
             }
-            content.size()
+            source_inode.size()
         });
 
         *self = after;

@@ -49,17 +49,20 @@ impl State {
         if let Some(replaced) = replaced {
             let draft = self.inode(ino)?;
             let old = self.inode(replaced)?;
-            // The state does not know when the client has read the old file's attributes, only that the client does so
-            // after its last write to the draft. `draft.version` is the index of that write, and `old.change` is the
-            // index of the old file's last change of any kind. If that change is the later one, as after a `chmod`, a
-            // link or a new expiry, the draft may lack it.
+            // Another client may have changed the old file after step 2, as by a `chmod`, a link or a new expiry. The
+            // state does not know when step 2 took place, only that it followed the last write to the draft, whose
+            // index is `draft.version`. So any later change of the old file refuses the rename, just as a new content
+            // does. `old.change` is the index of the old file's last change of any kind.
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
-            // The client may have been unable to copy everything: only root sees the attributes `trusted.*`, and a user
-            // namespace shows all unmapped ids alike. An attribute that was not copied is missing from the draft's
-            // `xattr_bytes`, the total length of the extended attributes. An unmapped id shows as another owner.
-            if old.xattr_bytes > draft.xattr_bytes || (old.uid, old.gid) != (draft.uid, draft.gid) {
+            // Only root sees the extended attributes `trusted.*`, so another user cannot copy them. The draft then has
+            // fewer `xattr_bytes`, the total length of the extended attributes.
+            let lacks_xattrs = old.xattr_bytes > draft.xattr_bytes;
+            // A user namespace shows one substitute for all ids that it does not map. So a client in such a namespace
+            // may have copied the substitute instead of the true owner or group.
+            let has_other_owner = (old.uid, old.gid) != (draft.uid, draft.gid);
+            if lacks_xattrs || has_other_owner {
                 return Err(Refusal::NotPermitted);
             }
             // The client has copied the deadline through the attribute `expires`, which is rounded to seconds. No file

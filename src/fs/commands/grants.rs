@@ -10,10 +10,11 @@
 //!
 //! * Only the holder changes a borrowed inode. Any other command first [recalls](super::recalls) the delegation: the
 //!   holder must send its queue, and return the inodes.
-//! * A delegation has a *share* in each borrowed inode (`Share::Held`), and in each directory above one
-//!   (`Share::Above`). By these shares, a command that renames such a directory finds the delegation to recall.
-//! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The reserve is
-//!   twice what a queue can hold. When the usage of the quota reaches into the reserve, the delegation is recalled.
+//! * A delegation marks each borrowed inode (`Share::Held`), and each directory above one (`Share::Above`). By these
+//!   marks, its *shares*, a command that renames such a directory finds the delegation to recall.
+//! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The delegation
+//!   is recalled after the first entry whose queued changes reach into the reserve. The reserve is twice what a queue
+//!   can hold, which covers that entry, and what the holder has queued when it learns of the recall.
 //!
 //! Decision: the root is never granted. All paths lead through it, so a dead holder would stop every client.
 
@@ -52,6 +53,7 @@ impl State {
         let mut bytes_left = GRANT_BYTES_MAX;
         let awaited = self.awaited_listings();
         for ino in grant.inodes.iter().take(QUEUED_ITEMS_MAX) {
+            // An inode is not lent while another client may be waiting for a listing that needs the inode.
             let would_delay_listing = self.listings_with(*ino).any(|directory| awaited.contains(&directory));
             if would_delay_listing {
                 continue;
@@ -106,7 +108,8 @@ impl State {
         }
         // The shadow must apply the same rules as the cluster.
         let client_knows_format = format >= self.format;
-        // A session that has chosen its own lifetime is that of a `keelfs lock`.
+        // Only `keelfs lock` chooses a lifetime for its session, of up to an hour. That lifetime would override the
+        // delegation's, which limits how long other clients wait for a silent holder.
         let is_lock_session = self.lifetimes.contains(&entry.session);
         let may_begin = client_knows_format
             && !is_lock_session
@@ -133,8 +136,8 @@ impl State {
         let extents = if has_holes {
             self.extents_of(ino).take(EXTENTS_MAX).count()
         } else {
-            // A file without holes is sent as ranges of up to 4 GiB instead of its extents. As an estimate of their
-            // number, one range is counted for each 2 GiB.
+            // A file without holes is sent as ranges of up to 4 GiB instead of its extents. Only a rough number of
+            // ranges is needed here: one for each 2 GiB.
             (inode.size() >> 31) as usize
         };
         if extents >= EXTENTS_MAX || !self.is_free_to_lend(session, ino, inode) {
@@ -152,7 +155,7 @@ impl State {
         }
         let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
         let has_waiters = self.locks.waiting(ino).next().is_some();
-        // `holds` has the sessions that may have an orphan open.
+        // `self.holds` is unrelated to delegations: it pairs each orphan with the sessions that may have it open.
         let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
         if has_foreign_lock || has_waiters || is_foreign_orphan {
             return false;

@@ -11,8 +11,8 @@
 //! Invariants:
 //!
 //! * The link count of a file is the number of its names. A directory has at most one name.
-//! * A removal may name the inode that its client has seen at the name. It is refused as `Raced` if the name refers to
-//!   another inode by then.
+//! * A removal may say which inode its client has seen at the name. The removal is refused as `Raced` if the name
+//!   refers to another inode by then.
 //! * Each dentry has a *cookie*, its position in listings. A name that gets another inode keeps its cookie, so a
 //!   concurrent listing shows the name exactly once.
 
@@ -149,9 +149,9 @@ impl State {
 
     /// Give a file this name, after the caller has checked it.
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
-        // The next three calls come before the name is added, because each must see whether the file had a name so far.
-        // An orphan stops being one.
+        // If the file is an orphan, it stops being one.
         self.remove_holders(ino);
+        // The next two calls come before the name is added, because each must see whether the file had a name so far.
         // The file may enter or leave a folder for temporary files.
         self.update_deadline_before_link(entry, ino, parent);
         // The new file of `keelfs update --rename` becomes ephemeral with its first name.
@@ -260,8 +260,8 @@ impl State {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
-        // A deadline from a folder for temporary files holds only inside the folder, so it ends with the last name.
-        // That matters to `check_lockable`, which takes an orphan with such a deadline to be a file that has expired.
+        // A deadline from a folder for temporary files ends with the last name. Only `expire` puts that deadline back
+        // afterwards, so that `check_lockable` can tell an expired file from one that a program has removed.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
@@ -273,8 +273,8 @@ impl State {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
 
-        // For quotas, each directory has a total of what is below it. Updating the totals for each name would walk to
-        // the root each time. So all names are subtracted at once here, and then removed without further updates.
+        // For quotas, each directory has a total of what is below it. `remove_name` would update these totals by a walk
+        // to the root for each name. So all names are subtracted at once here, and then removed without that walk.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }

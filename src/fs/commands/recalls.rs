@@ -30,8 +30,9 @@ const EXPIRY_RECALL_DELAY_NS: u64 = 400_000_000;
 const LATE_EXPIRY_NS: u64 = 2_000_000_000;
 
 impl State {
-    /// Whether a client waits for the end of the delegation or the courtesy with this id. `None` if this state has
-    /// neither: it has ended, or has not begun yet.
+    /// Whether a client waits for the end of the delegation or the courtesy with this id. So a recall for which no
+    /// client waits gives `Some(false)`. `None` if this state has no such delegation or courtesy: it has ended, or has
+    /// not begun yet.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
@@ -78,7 +79,7 @@ impl State {
         // First the commands that conflict with more than their *operands*, the inodes and names that they mention.
         let mut found = match command {
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
-            // A snapshot captures the whole tree as a view does, so it must contain all queued changes.
+            // A snapshot must contain all queued changes. So must the view of a backup, and both use the same cause.
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
             // After this command, the directory may no longer be a folder for temporary files. Files that are queued
             // below it were created while it still was one, so they must arrive first.
@@ -93,7 +94,8 @@ impl State {
 
         let blocked_by_holder = |ino| self.delegations.blocked(self.delegations.holder(ino)?, Cause::Inode(ino));
         for operand in command.describe().operands {
-            // The inodes of an operand must not be borrowed. For some operands, neither may anything below `subtree`.
+            // The inodes of an operand must not be borrowed. A command may also affect all that is below a directory,
+            // as a rename or a new quota does. That directory is `subtree`, and nothing below it may be borrowed.
             let subtree = match operand {
                 // Releasing an orphan, reporting a closed file and asking for a grant never wait for a holder.
                 Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => continue,
@@ -125,15 +127,16 @@ impl State {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
         let is_in_folder = || self.inodes.get(ino).is_some_and(Inode::expires_inside);
-        let has_expiry_cause = self.format >= UNCHANGED_FORMAT;
-        has_expiry_cause && (is_in_folder() || !is_late)
+        // `Cause::Expiry` was added in the same format as the folders with the word `unchanged`.
+        let format_has_expiry_cause = self.format >= UNCHANGED_FORMAT;
+        format_has_expiry_cause && (is_in_folder() || !is_late)
     }
 
     /// The expiries that a leader should propose now. The expiry of a borrowed inode is refused, and only recalls the
-    /// delegation. To save entries, such an expiry is left out if all its delegations are recalled already, or will be
-    /// recalled by earlier expiries in the list.
+    /// delegation. To save entries, such an expiry is left out if all its delegations are recalled already, or are
+    /// noted as being recalled by earlier expiries in the list.
     pub(super) fn due_expiries(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
-        // The delegations that the expiries listed so far will recall.
+        // For each listed expiry that will be refused, one of the delegations that it will recall.
         let mut to_be_recalled = BTreeSet::new();
         let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         expired.filter(|(_, ino)| !self.waits_for_unlock(*ino)).filter_map(move |&(deadline, ino)| {

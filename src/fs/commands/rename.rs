@@ -10,7 +10,8 @@
 //!
 //! No two files may have the same version, so that the expected version of a compare-and-swap identifies one content,
 //! wherever the file was moved. So two inodes that are exchanged cannot both get the index of the rename. Only the
-//! inode with the lower version gets it, which is enough to keep the version from falling at either name.
+//! inode with the lower version gets it. For example, `/a` has version 30, `/b` has version 40, and entry 50 exchanges
+//! them. The version at `/a` rises to 40 by itself. The version at `/b` would fall to 30, and becomes 50 instead.
 
 use super::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
@@ -74,7 +75,8 @@ impl State {
         mode: RenameMode,
         seen: SeenInodes,
     ) -> Outcome {
-        // `moved` and `replaced` are the numbers of the two inodes, and `source` and `target` are these inodes.
+        // The inode at the old name is `source`, with the number `moved`. The inode at the new name, if any, is
+        // `target`, with the number `replaced`.
         let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
         self.linked_directory(to.parent)?;
         let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
@@ -201,8 +203,9 @@ impl State {
             }
         });
 
-        // Watchers are told to rescan both names. If one of the inodes is a directory, both events name that directory,
-        // because both concern a whole subtree: it has appeared below one name, and is gone below the other.
+        // Watchers are told to rescan both names. A rescan covers what is below a name only if the event's inode is a
+        // directory. If a directory was exchanged with a file, its subtree has appeared at one name and has vanished
+        // from the other. So both events get the directory as their inode.
         let directory = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
         self.record_event_at(EventKind::Rescan, from.parent, &from.name, directory.unwrap_or(other));
         self.record_event_at(EventKind::Rescan, to.parent, &to.name, directory.unwrap_or(moved));
@@ -226,7 +229,7 @@ impl RenameMode {
 }
 
 /// The refusal if the new name is not as the client saw it. `Raced` tells the client to look again, and retry. But an
-/// exchange whose target is gone fails for good.
+/// exchange needs an inode at the new name, so it fails with `NoSuchName` if that name is free by now.
 fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     match replaced {
         None if mode == RenameMode::Exchange => Refusal::NoSuchName,

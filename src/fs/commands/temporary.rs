@@ -18,8 +18,9 @@
 //! its deadline is due. Cost: that entry visits all names below the directory.
 //!
 //! Decision: the end of a folder deadline does not count as a change of the inode, and leaves its ctime alone. No cache
-//! needs to be invalidated, because no client caches a remaining time. An incremental backup still saves the inode,
-//! because it saves all that is below a directory that is marked as [moved](Inode::moved).
+//! needs to be invalidated, because no client caches a remaining time. But the next incremental backup must save the
+//! inode without its deadline. Such a backup saves all that is below a directory that is marked as
+//! [moved](Inode::moved). So a directory also gets that mark without a move, when folder deadlines end below it.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind};
@@ -111,7 +112,7 @@ impl State {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
-            // A file without a name may still have a folder deadline from a former name. A new deadline is inherited
+            // A file that has expired keeps its folder deadline (see `check_lockable`). A new deadline is inherited
             // only by a file that has none, so the old one ends first.
             self.end_folder_deadline(ino);
             self.inherit_folder_deadline(entry, parent, ino);
@@ -175,7 +176,8 @@ impl State {
             && !bugs::is_enabled(Bug::LockedFileExpires)
     }
 
-    /// Refuse a new lock on a temporary file that has expired: an orphan that still has its folder deadline.
+    /// Refuse a new lock on a temporary file that has expired. A folder deadline normally ends with the file's last
+    /// name, but [`State::expire`] puts it back. So an orphan that has a folder deadline has expired.
     ///
     /// A program may have opened a lock file just before its expiry. Other programs then create a new file at that
     /// name, and lock that one. So a lock on the expired file would exclude none of them.

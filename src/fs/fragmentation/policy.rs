@@ -3,21 +3,26 @@
 //! A *rewrite* copies extents into one new body. That helps in two ways. It frees the *dead* bytes of the old bodies,
 //! which no file uses any more. And it *joins* adjacent extents into one, which saves memory and makes reads faster.
 //!
-//! Rewriting every window after every small write would copy far more than clients write. So the extents of a window
-//! are grouped by their bodies, and the groups are sorted from the largest to the smallest. The longest tail of this
-//! list that satisfies one of the following rules is rewritten, and the larger groups stay in place. For example, a
-//! window has one body of 900 KiB, and 100 small appends after it. Only the appends are rewritten.
+//! The *gain* of a rewrite counts both: the disk space that the rewrite saves, and [`EXTENT_BYTES`] for each join.
 //!
-//! 1. The rewrite frees enough. If the file is *idle* (not written for a while) and no snapshot uses the bodies, a
-//!    third of the written bytes is enough. Otherwise the rewrite must free as much as it writes, or four times as much
-//!    if some groups stay. This rule causes little copying, because only writes of clients make bytes dead.
+//! Rewriting every window after every small write would copy far more than clients write. So the extents of a window
+//! are grouped by their bodies, and the groups that should rather stay are listed first: those whose rewrite would cost
+//! disk space, and then the others, from the largest to the smallest. The longest tail of this list that satisfies one
+//! of the following rules is rewritten. For example, a window has one body of 900 KiB, and 100 small appends after it.
+//! Only the appends are rewritten.
+//!
+//! 1. The gain is large enough for the bytes that the rewrite copies. If the file is *idle* (not written for a while)
+//!    and no snapshot uses the bodies, a third of these bytes is enough. Otherwise the gain must equal these bytes, or
+//!    four times as many if some groups stay. This rule causes little copying, because only writes of clients make
+//!    bytes dead.
 //! 2. The rewrite joins many extents, and no body has more than two fifths of the bytes. This rule causes little
 //!    copying, because each byte moves into a much larger body, which can happen only a few times.
 //!
-//! If a copy of the file or a manual snapshot shares a body, that body is not freed, so a rewrite stores its bytes once
-//! more. Those bytes count against the freed bytes, and no rewrite may take more space than it frees. A scheduled
-//! snapshot keeps its bodies too, but only until the snapshot is deleted automatically. So such bodies count as freed,
-//! and are rewritten while the cluster has [`SpareCapacity`].
+//! A rewrite can cost disk space if a copy of the file or a manual snapshot also uses an old body: the same bytes are
+//! then stored twice. A tail is never rewritten if it costs more space than it saves.
+//!
+//! A scheduled snapshot keeps an old body too, but only until the snapshot is deleted automatically. So a rewrite
+//! counts as saving that body's dead bytes, but takes place only while the cluster has [`SpareCapacity::Plenty`].
 
 use crate::state::State;
 use crate::state::records::Extent;
@@ -29,7 +34,7 @@ use std::collections::BTreeMap;
 const WINDOW_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// So many extents fit into one command, and are applied in some milliseconds.
 const REWRITE_EXTENTS_MAX: usize = 4096;
-/// Saving one extent is worth as much as freeing so many bytes, for its memory and the time to read it.
+/// One join is worth as much as freeing so many bytes, because each extent takes memory, and time to read.
 const EXTENT_BYTES: i64 = 384;
 /// What the log stores beside each body, at least.
 const RECORD_BYTES: i64 = 128;
@@ -72,8 +77,7 @@ pub struct RewritePolicy<'a> {
 /// The rewrites for a window that is worth them.
 pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
-    /// The gain for each hundred written bytes. The gain is the freed bytes, plus a fixed number of bytes for each
-    /// extent that joining saves.
+    /// The [gain](Tally::gain) for each hundred bytes that the rewrites copy.
     pub gain_percent: i64,
     /// The file is not idle.
     pub is_busy: bool,
@@ -199,8 +203,9 @@ impl RewritePolicy<'_> {
             return None;
         }
 
-        // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. This group gets its
-        // proportional share of the difference.
+        // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. Each group gets a
+        // share of the difference, in proportion to its bytes. For example, `stored` is 100 KiB, and this group has 30
+        // of the 60 KiB that are used. It saves half of 40 KiB, or costs 30 KiB if a manual snapshot keeps the body.
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
         let is_in_manual_snapshot = manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index));
         let freed = if is_in_manual_snapshot { 0 } else { stored };
@@ -253,12 +258,12 @@ impl Tally {
         }
     }
 
-    /// The bytes that a rewrite frees, plus the worth of the extents that it saves.
+    /// The disk space that a rewrite saves, plus the worth of its joins.
     fn gain(&self) -> i64 {
         self.saved.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
     }
 
-    /// The first rule: whether the gain is worth the written bytes. `is_whole` says that all groups of the window are
+    /// The first rule: whether the gain is worth the copied bytes. `is_whole` says that all groups of the window are
     /// rewritten.
     fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
         // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.

@@ -24,9 +24,11 @@ struct Side<'a> {
 }
 
 impl State {
-    /// One page of the differences between the directories `old_top` and `new_top`. The number of each directory also
-    /// says which tree it is in. `from` is where the page begins: an inode, and the position among the names of that
-    /// inode. The answer's `next` is where the following page begins.
+    /// One page of the differences between the directories `old_top` and `new_top`. The number of an inode in a
+    /// snapshot contains the number of that snapshot, so these two numbers also select the two trees.
+    ///
+    /// `from` is the *position* at which the page begins: an inode, and how many names of that inode to skip. The
+    /// answer's `next` is the position of the following page.
     pub(super) fn differences(&self, old_top: Ino, new_top: Ino, from: (Ino, u32)) -> Result<Differences, Refusal> {
         let old = Side { tree: self.tree_of(old_top)?, top: old_top.live(), is_new: false };
         let new = Side { tree: self.tree_of(new_top)?, top: new_top.live(), is_new: true };
@@ -117,12 +119,13 @@ impl<'a> Side<'a> {
 /// trees are left out, because snapshots do not show them.
 fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iterator<Item = Ino> + 'a {
     let changed = old.inodes.diff(&new.inodes, Some(first)).map(|(ino, ..)| *ino);
-    // When two directories exchange their entries, the inodes in them get new paths without changing. So the index of
-    // names is compared too. Its keys are (inode, directory, position in the directory).
+    // `Command::ExchangeEntries` moves inodes to another directory without changing them, so `changed` lacks them. So
+    // the index of names is compared too. Its keys are (inode, directory, cookie of the name).
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
-    // An orphan is not lasting either, but here only an inode with a name counts as transient.
+    // `is_lasting` is false for an inode that will disappear by itself, but also for an orphan. An orphan does not
+    // count as transient, so an inode that has a name in only one tree is never left out.
     let is_transient =
         |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
     changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))

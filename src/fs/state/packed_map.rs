@@ -24,7 +24,8 @@ type Run<K, V> = Arc<Vec<(K, V)>>;
 /// A clone shares all data with its original. Changes of one do not affect the other.
 #[derive(Clone)]
 pub(crate) struct PackedMap<K, V> {
-    /// Each run is sorted and not empty. Its items are at or above its key, and below the key of the next run.
+    /// Each run is sorted and not empty, and is stored under a *run key*. The keys of its items are at or above that
+    /// run key, and below the next run key. A run keeps its run key when its first item is removed.
     runs: OrdMap<K, Run<K, V>>,
     len: usize,
 }
@@ -55,7 +56,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
 
     /// The items in a range of keys, in order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        // The first run may begin below the range, so the search begins at that run's own key.
+        // The run that contains the start of the range may have a lower run key, so the search begins at that run key.
         let start = match range.start_bound() {
             Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(run_key, _)| Included(run_key)),
             Unbounded => Unbounded,
@@ -143,8 +144,8 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    /// Give the first run this lower key, and return the key. In an empty map this adds an empty run, which the caller
-    /// must fill.
+    /// Make this lower key the run key of the first run, and return the key. In an empty map this adds an empty run,
+    /// which the caller must fill.
     fn lower_first_key(&mut self, key: K) -> K {
         let first = self.runs.get_min().map(|(first, _)| first.clone());
         let run = first.and_then(|first| self.runs.remove(&first)).unwrap_or_default();

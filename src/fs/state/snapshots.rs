@@ -35,9 +35,11 @@ pub struct Counters {
     pub(crate) next_number: u32,
     /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots. The estimate of the snapshots' memory
-    /// needs this count: a copy changes the live tree's index of bodies, so the snapshots no longer share the changed
-    /// parts of that index with the live tree. That remains so even if the copy is deleted again.
+    /// How many extents were copied between files while there were snapshots, for the estimate of their memory.
+    ///
+    /// Each tree has a map that counts the bytes in use of each body. Copying an extent changes a count, so the live
+    /// tree gets its own copy of that part of the map. If the copied extent is deleted again, the trees are equal, but
+    /// that part still takes memory twice. So a comparison of the trees would miss this memory.
     pub(crate) shared_extents: u64,
 }
 
@@ -46,8 +48,8 @@ pub(crate) struct Snapshot<Tree> {
     pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
     /// Caches the *charge*: the estimated memory that this snapshot takes beyond its successor, the next newer
-    /// snapshot. So the cached value is wrong once the successor changes. The cell is then replaced and not cleared,
-    /// because clones of the state share it, and may still have the old successor.
+    /// snapshot. So the cached value is wrong once the successor changes. Clones of the state share the cell, and may
+    /// still have the old successor. So the state in which the successor changes takes a new, empty cell.
     pub charge: Arc<OnceLock<u64>>,
 }
 
@@ -57,7 +59,8 @@ pub struct SnapshotRecord {
     pub(crate) name: Name,
     /// The schedule that has taken the snapshot. `None` for a manual snapshot.
     pub(crate) schedule: Option<Name>,
-    /// Identifies the snapshot. The number of each inode in the snapshot contains this number.
+    /// Identifies the snapshot. Clients see the snapshot's inodes under inode numbers that have this number in their
+    /// upper bits.
     pub(crate) number: u32,
     /// The entry that has taken the snapshot. `cluster` and `clock` are the times of that entry.
     pub(crate) index: LogIndex,
