@@ -4,9 +4,10 @@
 //! writes its cached pages into the restored files, at the latest when it shuts down. That damages the restored
 //! database, so the restore is refused.
 //!
-//! Asking the mounts for their open files would not reveal such a server: an idle PostgreSQL has none. But a server
-//! keeps a second server out of its directory, with a lock or a pid file, and this module looks for those. That needs
-//! only ordinary queries, so it also works with a scoped certificate, and with mounts of all releases.
+//! Asking the mounts for their open files would not reveal such a server, because an idle PostgreSQL may have no file
+//! of its directory open. But each server of this kind keeps a second server out of its directory, with a lock or a pid
+//! file, and this module looks for those. That needs only ordinary queries, so it also works with a scoped certificate,
+//! and with mounts of all releases.
 
 use super::journals::JOURNAL_SUFFIXES;
 use crate::client::{Client, Error, Result, TreePath};
@@ -82,21 +83,23 @@ impl Databases {
 
     /// Examine each directory above the target, because the target may be a part of a database. These directories are
     /// not listed. Instead, the names that show a running server are looked up: [`LOCK_FILES`] and [`PID_FILE`].
+    /// Nothing is examined if the target is a file of settings, which may be restored while its server runs.
     async fn look_above(&mut self, client: &Client, target: &TreePath) -> Result<(), Failure> {
         if SETTINGS_ENDINGS.iter().any(|ending| target.as_bytes().ends_with(ending.as_bytes())) {
             return Ok(());
         }
         let Some((_, own_name)) = target.split() else { return Ok(()) };
 
-        // The target may itself be a database in one file, so in its parent, its own name and those of its journals are
-        // looked up too. The loop empties `names` each time, so the directories further up get only the fixed names.
-        let mut names = vec![own_name.to_vec()];
-        names.extend(JOURNAL_SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
+        // The target may itself be a database in one file, as with SQLite. So its name and those of its journals are
+        // looked up too, but only in its parent: the first round of the loop takes them out of `target_names`.
+        let mut target_names = vec![own_name.to_vec()];
+        target_names.extend(JOURNAL_SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
         let mut at = target.clone();
         while let Some((directory, _)) = at.split() {
+            let mut names = std::mem::take(&mut target_names);
             names.extend(LOCK_FILES.as_flattened().iter().map(|name| name.as_bytes().to_vec()));
             names.push(PID_FILE.as_bytes().to_vec());
-            let entries = look_up(client, &directory, std::mem::take(&mut names)).await?;
+            let entries = look_up(client, &directory, names).await?;
             self.examine(client, &directory, &entries).await?;
             at = directory;
         }
@@ -138,9 +141,10 @@ impl Databases {
         }
 
         let pid_file = entries.get(PID_FILE.as_bytes());
-        // A pid file shows a running server only if a server has created it. An earlier restore may have created it
-        // instead, and has then given it a modification time before its time of birth. Such a file shows that the
-        // directory is that of a database, but not whether the database runs.
+        // A backup of a running server contains its pid file, so an earlier restore may have created this one. Such a
+        // file shows that the directory is that of a database, but not whether the database runs. Its times reveal it:
+        // a restored file is born (`btime`) during the restore, but gets the older modification time from the backup.
+        // A server writes its pid file only after creating it.
         let is_pid_file_of_server = pid_file.is_some_and(|file| file.mtime >= file.btime);
         if is_pid_file_of_server {
             self.running
@@ -169,6 +173,7 @@ async fn look_up(client: &Client, directory: &TreePath, names: Vec<Vec<u8>>) -> 
 }
 
 /// Whether a database would lock the file with this name, judging by the name and the other `entries` of its directory.
+/// SQLite, for example, allows any name, but a journal such as `app-wal` shows that `app` is a database.
 fn is_database_file(name: &[u8], entries: &Entries) -> bool {
     let has_journal = JOURNAL_SUFFIXES.iter().any(|suffix| entries.contains_key(&[name, suffix.as_bytes()].concat()));
     let is_lock_file =
@@ -178,8 +183,9 @@ fn is_database_file(name: &[u8], entries: &Entries) -> bool {
 
 /// Whether any program has a lock on the file, with `fcntl` or with `flock`.
 async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
-    // Ask what would conflict with an exclusive lock on the whole file. No client has the session 0, so the locks of
-    // all programs conflict, whichever number the owner has.
+    // Ask what would conflict with an exclusive lock on the whole file, once for each of the two kinds of locks. The
+    // query names who asks, by a session and an owner within it, and ignores that owner's own locks. No client has the
+    // session 0, so no lock is ignored.
     let no_session = SessionId(0);
     let whole = LockRange { start: 0, end: u64::MAX };
     for owner in [LockOwner::Posix(0), LockOwner::Flock(0)] {

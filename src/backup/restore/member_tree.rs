@@ -13,8 +13,8 @@ use std::collections::HashSet;
 /// its position in the archive, and the tree stores that value under the member's path. A hard link gets the value of
 /// the file to which it links.
 pub struct MemberTree<T> {
-    /// The top has the empty path. The value is `None` for a directory that has members below it, but no member of its
-    /// own.
+    /// The keys are paths from the *top*, the directory that was saved, whose own path is empty. The value is `None`
+    /// for a directory that has members below it, but no member of its own.
     pub names: PathMap<Option<T>>,
 }
 
@@ -35,10 +35,12 @@ impl<T: Clone> MemberTree<T> {
             self.names.insert(parent.into(), None);
         }
 
-        // Remove what the member deletes below its path. If a file replaces a directory, that is everything.
+        // Remove what the member deletes below its path.
         match kind {
+            // Only the directories of an incremental backup list their names. Any other directory deletes nothing.
             MemberKind::Directory { names: None } => {}
-            MemberKind::Directory { names: Some(names) } => self.keep_only(&path, names),
+            MemberKind::Directory { names: Some(listed) } => self.keep_only(&path, listed),
+            // The member is no directory, but may replace one. Then nothing remains below the path.
             _ => self.keep_only(&path, &[]),
         }
 
@@ -74,13 +76,13 @@ impl<T: Clone> MemberTree<T> {
         from_prefix.map_while(move |(path, value)| Some((path.strip_prefix(&prefix[..])?, value)))
     }
 
-    /// Remove the entries of a directory that are not among `names`, with all below them.
-    fn keep_only(&mut self, directory: &[u8], names: &[ListedName]) {
-        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
+    /// Remove the entries of a directory that are not `listed`, with all below them.
+    fn keep_only(&mut self, directory: &[u8], listed: &[ListedName]) {
+        let kept: HashSet<&[u8]> = listed.iter().map(|entry| &entry.name[..]).collect();
         let is_kept = |path: &[u8]| kept.contains(first_name(path));
         let prefix = prefix_of(directory);
-        let others = self.below(directory).filter(|(path, _)| !is_kept(path));
-        let deleted: Vec<_> = others.map(|(path, _)| [&prefix[..], path].concat()).collect();
+        let unlisted = self.below(directory).filter(|(path, _)| !is_kept(path));
+        let deleted: Vec<_> = unlisted.map(|(path, _)| [&prefix[..], path].concat()).collect();
         for path in deleted {
             self.names.remove(&path);
         }
