@@ -1,10 +1,11 @@
-//! What `keelfs restore` and `keelfs snapshot restore` tell the user: what they change, who uses the target, and who
-//! still uses the files that were there before.
+//! What `keelfs restore` and `keelfs snapshot restore` print: what they change, who uses the *target* (the path that
+//! they replace), and who still uses the files that were there before.
 //!
 //! A program that has a file open keeps the old file when a restore replaces it, and what it writes there is lost. So
 //! [`check_users`] looks for such programs before the restore, and [`warn_of_users`] names their mounts afterwards.
-//! The *users* of a file are such programs, or their mounts. An [`Effect`] is one name that a restore creates, changes
-//! or removes.
+//!
+//! The cluster knows only which mounts use a file, not which programs. So a *user* in the names below is a mount, which
+//! messages show by the label of its session. An [`Effect`] is one name that a restore creates, changes or removes.
 
 use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_files};
 use crate::cli::files::stat::kind;
@@ -73,7 +74,7 @@ fn word(effect: &Effect) -> &'static str {
 }
 
 /// Checks whether programs use the target, before it is replaced. If a database runs there, this fails, unless the
-/// restore is forced or a dry run. Other signs of use cause a warning, and a question if the user is at a terminal.
+/// restore is forced or a dry run. Other signs of use cause a warning, and a question if a person is at the terminal.
 pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
@@ -89,8 +90,8 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
     if signs.is_empty() && has_locks(tree, target).await {
         signs.push("programs hold locks in the target".into());
     }
-    // Asking the mounts for open files takes two seconds, so it is done only if a user can answer the question below. A
-    // script is told after the restore which mounts use replaced files.
+    // Asking the mounts for open files takes two seconds, so it is done only if a person can answer the question below.
+    // A script is told after the restore which mounts use replaced files.
     if signs.is_empty() && !is_forced && stdin().is_terminal() {
         for mount in mounts_with_open_files(tree, target).await? {
             signs.push(format!("programs on a mount ({}) have files open in the target", printable(mount.as_bytes())));
@@ -167,7 +168,8 @@ pub async fn warn_of_users(tree: &Client, filter: &DeletedFilesFilter, has_repla
 /// A silent mount cannot report, and is among `users` even if it uses nothing. So it gets a milder warning.
 async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
-    // Several sessions may have the same label. A user is silent only if it has a session, and all of them are silent.
+    // A user is only a label, which several sessions may share. The user is silent if even the least idle of these
+    // sessions is. If no session has the label, the user counts as active.
     let is_silent = |user: &&String| {
         let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
         Duration::from_nanos(idle_ns.unwrap_or_default()) >= SILENT_TIME
@@ -181,9 +183,10 @@ async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]
         ));
     }
 
-    // The cluster knows the parent of a deleted directory, but not its name. So `filter.directories_in` selects all
-    // directories that were deleted beside the target, and `users` may include mounts that use only those. Ask again
-    // without that part of the filter, to learn which mounts certainly use files of the target.
+    // Suppose that `/srv/app` was deleted, and is now restored. Programs may still use its old files. The cluster knows
+    // the parent of a deleted directory, but not its name. So `filter.directories_in` has to select all directories
+    // that were deleted in `/srv`, and a mount may be among `users` only because it uses a deleted `/srv/other`. Ask
+    // again without that part of the filter, to learn which mounts certainly use files of the target.
     let target = DeletedFilesFilter { within: filter.within.clone(), directories_in: None };
     let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
     for user in &active {
