@@ -44,19 +44,22 @@ impl<'a> FilterCheck<'a> {
             return Err("has neither read nor printed anything, which would empty the file");
         }
 
-        // A formatter such as `rustfmt -v FILE` rewrites the file in the first attempt. That change causes a second
-        // attempt, in which the formatter finds nothing to do, and so writes far less. A real filter may also seem to
-        // have edited the file, if another program has changed the file meanwhile. But a real filter writes about as
-        // much, to its own pipes and to standard error, in each attempt.
+        // A formatter such as `rustfmt -v FILE` shows itself in two attempts. With a file of 4,000 bytes:
         //
-        // "Far less" means less than half of the bytes of the previous attempt, and also less than half of the content,
-        // which is too little to have rewritten the file again.
+        // 1. The formatter rewrites the file, so `other_bytes` is about 4,000. The change causes another attempt.
+        // 2. The formatter finds nothing to do, so `other_bytes` is about 0.
+        //
+        // The first attempt alone proves nothing: a real filter may write as much to its own pipes and to standard
+        // error, while another program changes the file. But a real filter writes about the same amount in each
+        // attempt. So a command is a formatter if it seemed to edit the file in the previous attempt, and now writes
+        // less than half as much. It must also write less than half of the content, too little to rewrite the file.
         let previous_edit = self.edited_bytes;
         let is_formatter = previous_edit.is_some_and(|edited| other_bytes < edited.min(old.len() as u64) / 2);
 
         let has_edited = !has_read && self.seems_edited(old, other_bytes);
         self.edited_bytes = has_edited.then_some(other_bytes);
-        // A silent command gets this far only if the file was empty.
+        // A silent command gets this far only if the file was empty. If the command seems to have filled the file, its
+        // empty output is not meant as the content.
         let has_filled_empty_file = is_silent && has_edited;
         if is_formatter || has_filled_empty_file {
             return Err("seems to write to the file");
@@ -105,8 +108,10 @@ impl<'a> FilterCheck<'a> {
             return false;
         }
 
-        // One argument is the file's path. If a second argument has the name, the output may have it from there.
+        // A filter usually keeps some lines of the content, while a report has only new lines.
         let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
+        // The argument that is the file's path contains the name. If a second argument does too, as in
+        // `sed s/x/FILE/ FILE`, a filter may have copied the name from that argument.
         let arguments_with_name = self.command.iter().filter(|word| has_word(word.as_bytes(), name)).count();
         lines(output).all(is_new) && arguments_with_name == 1
     }

@@ -97,17 +97,21 @@ fn describe(output: &[u8]) -> String {
 
 /// Whether a person has typed this command. `None`: `/proc` does not say.
 ///
-/// An interactive shell makes a typed command the leader of a new process group, and gives that group the terminal. The
-/// commands of a script stay in the script's group instead. A command that `docker run -t` starts also leads a group
-/// with a terminal, but no shell has started it: it is recognized because it leads its process session too.
+/// The answer follows from the command's process group and process session:
+///
+/// * An interactive shell makes a typed command the leader of a new group, and gives that group the terminal. The
+///   leader of the session remains another process, usually the shell.
+/// * The commands of a script stay in the script's group, and so lead no group.
+/// * `docker run -t` starts a command without a shell. The command leads a group that has a terminal, like a typed one,
+///   but it also leads its session.
 fn is_typed() -> Option<bool> {
     // Programs that change the user, and the init programs of containers.
     const WRAPPERS: [&str; 7] = ["sudo", "su", "runuser", "tini", "docker-init", "podman-init", "catatonit"];
     let mut command = Stat::from_file("/proc/self/stat").ok()?;
     loop {
         let parent = Stat::from_file(format!("/proc/{}/stat", command.ppid)).ok()?;
-        // A wrapper may give its child a new group and terminal, even in a script. So if the parent is a wrapper, the
-        // loop goes on to ask whether the wrapper was typed.
+        // A wrapper may give its child a new group and terminal, even in a script. So the command counts as typed if
+        // its wrapper was typed, and the next round of the loop examines the wrapper.
         if !WRAPPERS.contains(&parent.comm.as_str()) {
             let leads_group = command.pgrp == command.pid;
             // `tpgid` is the process group in the foreground of the command's terminal.

@@ -11,6 +11,10 @@
 //! | the holder dies | the kernel signals the guard, which kills the command |
 //! | the holder is stopped, or the machine sleeps | at the deadline, a timer of the kernel kills the holder, and the guard kills the command |
 //! | the guard dies | the command's processes become children of the holder, which kills them |
+//!
+//! The deadline is set in two timers of the kernel. The *kill timer* kills the holder, as in the table. The guard reads
+//! the *shared timer*, and kills the command when that timer has no time left. The shared timer is needed because the
+//! kill timer has no effect on a holder that is the first process of a pid namespace.
 
 use super::deadline::Deadline;
 use super::guard::{KILL_ALL, PASSED, STOPS, checked, mask_signals};
@@ -44,9 +48,9 @@ pub struct Job {
     /// The descendants that the holder had before it started the guard, and which it must not kill. For example, a
     /// shell starts the process of a `>(…)`, and then executes `keelfs lock` in its own place.
     earlier_descendants: Vec<i32>,
-    /// The timer that kills the holder at the deadline.
+    /// Sends `SIGKILL` to the holder at the deadline.
     kill_timer: libc::timer_t,
-    /// The timer from which the guard reads the deadline.
+    /// The shared timer.
     deadline: Deadline,
 }
 
@@ -77,15 +81,17 @@ impl Job {
         // SAFETY: the closure only makes system calls.
         unsafe { command.pre_exec(prepare) };
 
-        // The holder must keep renewing the lock, so the terminal must never stop it. These signals go to the holder's
-        // whole group, so their handlers must be in place before the command can use the terminal.
+        // A terminal stops a whole process group by the signals `STOPS`, as when a command in the background reads from
+        // the terminal. On a terminal, the command is in the holder's group. But the holder must never stop, because it
+        // has to renew the lock. So the holder handles these signals from before the command starts.
         for signal in STOPS {
             pass_from_now_on(signal)?;
         }
         let guard = command.spawn()?;
         GUARD.store(guard.id() as i32, SeqCst);
-        // These handlers come only now, because a handler drops its signal while there is no guard. Until now, the
-        // caller's `PassedSignals` have collected these signals.
+        // The signals `PASSED`, such as `SIGTERM`, must not get lost, and `pass_from_now_on` drops a signal while there
+        // is no guard. So their handlers are installed only now. The caller collects the signals that have arrived
+        // earlier (`PassedSignals`), and sends them to the guard itself.
         for signal in PASSED {
             pass_from_now_on(signal)?;
         }
@@ -100,7 +106,8 @@ impl Job {
 
     /// Has the guard kill the command now, and spares the holder.
     pub fn expire_now(&self) -> Result<()> {
-        // Zero disarms both timers. So the holder is not killed, and the guard reads that no time is left.
+        // Zero disarms both timers. A disarmed kill timer never fires. But a disarmed shared timer reports that no time
+        // is left, which the guard takes for a deadline that has passed.
         self.set_deadline(Duration::ZERO)
     }
 
@@ -171,8 +178,11 @@ pub fn exit(code: i32) -> ! {
     std::process::exit(code)
 }
 
-/// Installs a handler that passes this signal to the guard, unless the signal is ignored. The guard must know whether
-/// the terminal has sent the signal, and tokio's handlers do not tell that.
+/// Installs a handler that passes this signal to the guard, unless the signal is ignored.
+///
+/// A signal of the terminal, such as that of Ctrl-C, has reached the command directly, and the guard must not send it
+/// a second time. So the guard must learn who has sent the signal. tokio's handlers do not tell that, so this installs
+/// a raw handler.
 fn pass_from_now_on(signal: Signal) -> Result<()> {
     extern "C" fn pass(signal: libc::c_int, info: &libc::siginfo_t, _: *mut libc::c_void) {
         let is_of_terminal = info.si_code == libc::SI_KERNEL;

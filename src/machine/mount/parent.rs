@@ -4,6 +4,8 @@
 //! the user has started, the *parent*, starts the *serving process*, and waits for its reports. For example, the parent
 //! gets `Waiting` while no node responds, and then `Mounted`, upon which it exits. This file runs in the serving
 //! process.
+//!
+//! A node also starts a serving process, but does not wait for reports, and so gets none.
 
 use crate::machine::console::raw;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -21,8 +23,7 @@ pub enum MountProgress {
     Leaving(String),
     /// The serving process ends without a mount, for this reason.
     Failed(String),
-    /// A warning for the user. The parent can also be a node, whose build may not know this variant. But a node gets
-    /// [`MountProgress::Mounted`] as its last report before any warning arises.
+    /// A warning for the user, for example that another mount shows the same files.
     Warning(String),
 }
 
@@ -73,8 +74,8 @@ impl Parent {
             return Ok(());
         }
         self.waits = false;
-        // While the parent waited, Ctrl-C or the end of the parent's service was meant to end this process too. From
-        // now on, this process must outlive the parent.
+        // So far, this process has shared the parent's process group, so that a signal to that group, such as that of
+        // Ctrl-C, has ended both processes. From now on, this process must outlive the parent.
         detach_from_terminal()?;
         send(progress)
     }

@@ -4,9 +4,13 @@
 //! services and containers, unmounts, mounts, and starts the users again. After any failure, it tries to bring back
 //! whatever it has stopped or unmounted.
 //!
-//! A node starts its own mount, and reads the mount's options only when the node itself starts. So the node must
-//! restart too, which takes long with many files. The node is *spare* if the other nodes form a majority without it.
-//! The old mount can then use those nodes, so a spare node restarts first, while the users still run.
+//! If the machine has a node, that node starts the mount, with the options that the node has read at its own start. So
+//! the new mount gets the current options only if the node restarts, which takes long with many files. There are two
+//! moments for that restart:
+//!
+//! * The node is *spare* if the other nodes form a majority without it. The old mount can then work through those
+//!   nodes, so the node normally restarts first, while the users still run.
+//! * Otherwise the node restarts after the unmount, while the users are stopped.
 //!
 //! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would
 //! have to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
@@ -48,6 +52,7 @@ pub struct Remounted {
 pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
     // A working directory inside a mount would keep that mount busy.
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
+    // The lock keeps out a second `keelfs remount`. It also tells the mounts not to restart containers meanwhile.
     let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(REMOUNT_LOCK);
     let lock = lock.context(|| format!("cannot open {REMOUNT_LOCK}"))?;
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
@@ -67,6 +72,7 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
         users::check(&mounts)?;
     }
 
+    // No user has been stopped so far, so until here a signal may simply end this process.
     let mut interruption = Interruption::listen()?;
     let mut stopped = StoppedUsers::new(show_step);
     let mut failures = Vec::new();
@@ -97,6 +103,7 @@ async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
     loop {
         let remote = host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?;
         let readiness = remote.readiness(&remote.roster().await?).await;
+        // Each voter is either ready or unready. A learner is neither, and no majority needs it.
         let is_voter = readiness.ready.contains(&own) || readiness.unready.contains_key(&own);
         if !is_voter || readiness.has_majority_without(|node| node == own) {
             return Ok(true);

@@ -41,8 +41,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a mount or a restart of the node may take. A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How long a running node may take to mount. It is usually much faster. But the node waits for the end of the old
-/// mount's process, and a program that uses the old mount may keep that process alive, if this command has missed it.
+/// How long a running node may take to mount. The node first waits for the end of the old mount's process, which is
+/// usually quick. But if this command has overlooked a program that uses the old mount, that process stays alive.
 const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The mounts that the node's settings and fstab ask for, whether they are mounted now or not.
@@ -128,8 +128,9 @@ impl Mounts {
     fn check_nothing_is_on_top(&self) -> ExitResult {
         let table = MountTable::own();
         let entries = self.entries();
-        let is_replaced = |entry: &MountInfo| entries.iter().any(|replaced| replaced.device == entry.device);
-        let is_on_top = |entry: &&MountInfo| !is_replaced(entry) && table.parent_of(entry).is_some_and(is_replaced);
+        let will_be_unmounted = |entry: &MountInfo| entries.iter().any(|ours| ours.device == entry.device);
+        let is_on_top =
+            |entry: &&MountInfo| !will_be_unmounted(entry) && table.parent_of(entry).is_some_and(will_be_unmounted);
         let Some(other) = table.0.iter().find(is_on_top) else { return Ok(()) };
         Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
     }
@@ -153,9 +154,12 @@ impl Mounts {
         Ok(())
     }
 
-    /// Whether the node can restart while its mount, and the programs that use the mount, keep running. The mount must
-    /// work now, because the restart ends only when the node finds its mount usable. And no running unit may require
-    /// the node, because systemd would stop that unit.
+    /// Whether the node can restart while its mount, and the programs that use the mount, keep running. That needs two
+    /// things:
+    ///
+    /// * The mount works now. A restart waits until the node tells systemd that it is ready, which the node does only
+    ///   when its mount is usable.
+    /// * No running unit requires the node's unit. systemd would stop such a unit together with the node.
     pub fn can_outlast_node(&self) -> ExitResult<bool> {
         let affected = units::running_with_dependents(vec![NODE_UNIT.into()])?;
         let affects_only_node = affected.iter().all(|unit| unit.name == NODE_UNIT);
@@ -173,12 +177,12 @@ impl Mounts {
         }
         let entries = self.entries();
         let binds = self.binds_by_hand(&entries);
-        let mut servers = Daemon::all(&Service::AnyMount);
-        servers.retain(|server| entries.iter().any(|entry| server.mount_point().as_ref() == Some(&entry.path)));
+        let mut old_processes = Daemon::all(&Service::AnyMount);
+        old_processes.retain(|process| entries.iter().any(|entry| process.mount_point().as_ref() == Some(&entry.path)));
 
         let mut failures = Vec::new();
         failures.extend(self.unmount(&entries).err());
-        wait_for_ends(&servers);
+        wait_for_ends(&old_processes);
 
         failures.extend(self.mount(has_node_restarted));
         for bind in &binds {
@@ -226,8 +230,8 @@ impl Mounts {
     fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
-            // Handle the node before the lines of fstab. If the old mount has ended with an error, the node will soon
-            // mount by itself, and a node that has not restarted by then would use its old options.
+            // The node comes first, because its restart is urgent. If the process of the old mount has ended with an
+            // error, the node will soon mount again by itself, with its old options unless it has restarted.
             let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
             failures.extend(mounted.err());
         }
@@ -285,7 +289,8 @@ async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
 
 fn unmount(point: &Path) -> ExitResult {
     let deadline = Instant::now() + BUSY_TIMEOUT;
-    // The mount may be gone already: if it is shared with another mount point, the kernel unmounts both together.
+    // The mount may be gone already, because the kernel can propagate an earlier unmount to other mount points (see
+    // "shared subtrees" in mount_namespaces(7)).
     while !is_missing(point) {
         let is_unmounted =
             fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))?;
@@ -305,13 +310,13 @@ fn unmount(point: &Path) -> ExitResult {
 
 /// Waits until the processes of the unmounted mounts have ended, so that their locks are free. No process is killed,
 /// because it may have changes to send.
-fn wait_for_ends(servers: &[Daemon]) {
+fn wait_for_ends(processes: &[Daemon]) {
     let deadline = Instant::now() + MOUNT_END_TIMEOUT;
     // If an unmount has failed, the mount is still there and its process will not end. Do not wait for that process.
-    for server in servers.iter().filter(|server| server.mount_point().is_some_and(|point| is_missing(&point))) {
-        let has_ended = server.wait_ended(deadline);
+    for process in processes.iter().filter(|process| process.mount_point().is_some_and(|point| is_missing(&point))) {
+        let has_ended = process.wait_ended(deadline);
         if !has_ended {
-            warn(&format!("process {} still serves a former mount, until its last user ends", server.pid));
+            warn(&format!("process {} still serves a former mount, until its last user ends", process.pid));
         }
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! A mount can be replaced only when nothing holds it. For example, a web server with a volume in the mount is stopped
 //! before the unmount, and started afterwards. keelfs stops only what it can start again without harm. For any other
-//! user, such as a shell or a running job, the command fails.
+//! user, such as a shell or a running job, the command fails. A *job* is a container or service that is meant to run
+//! only once, so another start could repeat its work.
 //!
-//! A service is stopped only if its unit is ordered after a mount, or if the service owns a container that uses a
-//! mount. It is not enough that one of its processes uses a mount: that process may be a login or a job, as under sshd
-//! and cron.
+//! A service is stopped if its unit is ordered after a mount (`After=`), or if it *owns*, that is starts and stops, a
+//! container that uses a mount. systemd then also stops the *dependents* of the service, the units that require it. It
+//! is not enough that a process of a service uses a mount: that process may be a login under sshd, or a job under cron.
 
 use super::mounts::Mounts;
 use crate::machine::console::{shell_word, warn};
@@ -47,10 +48,12 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         return Err(ExitError::failed(why));
     }
 
-    // This command must be able to start each container again, except those that a service stops and starts. Only
-    // Podman labels a container with its service. So a service that calls Docker or Podman, but has no labeled
-    // container, may own any of the containers. In that case the check is left to `stop_users`, after the services have
-    // stopped.
+    // A container that a service owns stops and starts with that service. This command must start the ownerless ones
+    // itself, so it checks that it can.
+    //
+    // But only Podman labels a container with its owner. If a service calls Docker or Podman, and no label names that
+    // service, it may own any of the containers. Then the check is left to `stop_users`, which stops the services
+    // first, and so meets only ownerless containers.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
     let has_labeled_container = |service: &Unit| containers.iter().any(|container| owns(service, container));
     let has_unknown_owner = services.iter().any(|service| !has_labeled_container(service) && calls_engine(service));
@@ -89,8 +92,9 @@ fn calls_engine(service: &Unit) -> bool {
 /// Fails if a container could not or should not be started again after a stop.
 fn check_restartable(container: &Container) -> ExitResult {
     let why = match &container.swarm_service {
-        // Only a manager of Swarm can tell whether a service is a job. A worker assumes that the service is not a job.
-        // If that is wrong, keelfs still does not repeat the job, because a worker cannot force a new task either.
+        // In Docker Swarm, only a manager machine can tell whether a service is a job. On a worker machine, `is_job`
+        // fails, and the stop is allowed. That cannot repeat a job: keelfs starts a container of Swarm again only by
+        // `replace_task`, which fails on a worker too.
         Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
         None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
         None if container.is_supervised => "only its supervisor may start it".into(),
@@ -119,16 +123,20 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
         providers.push(NODE_UNIT.into());
     }
 
-    // The services that start after these units, and the services that own containers. A container of a unit must be
-    // stopped through that unit, which would otherwise delete the container.
+    // The services that start after these units, and the services that own containers. An owned container must be
+    // stopped through its service. If it were stopped directly, the service would delete it, and this command could not
+    // start it again.
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
     let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
     names.extend(containers.into_iter().filter_map(|container| container.unit));
     names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
 
-    // A job that has finished needs no restart, unless systemd stops it together with another service. That takes three
-    // steps. Add the dependents, so that a daemon that depends on a finished job is included. Drop all finished jobs.
-    // Then add the dependents again, which brings back the finished jobs that depend on a remaining service.
+    // A finished job may still count as active (`RemainAfterExit=yes`). It needs no stop, and should not run again. But
+    // if it is a dependent of a service that is stopped, systemd stops it too, and so it must be started again.
+    //
+    // 1. Add the dependents. A daemon that depends on a finished job is found only in this step.
+    // 2. Drop all finished jobs.
+    // 3. Add the dependents of the remaining services, which brings back the finished jobs that systemd will stop.
     let mut candidates = units::running_with_dependents(names)?;
     candidates.retain(|service| !(service.is_job && service.has_exited));
     let services = units::running_with_dependents(candidates.into_iter().map(|service| service.name).collect())?;
@@ -154,8 +162,9 @@ fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>
         all.extend(of_engine.into_iter().filter(Container::runs));
     }
 
-    // Also count a container whose volume has its source below a mount point. Such a container may hold an earlier
-    // mount at that path, so that its processes are not among the users.
+    // `users` has only the processes on the present mounts. A container may instead have its volume on an earlier mount
+    // at the same path, such as one whose process was killed. So a container also counts if the host path of one of its
+    // volumes is below a mount point.
     let (mut pending, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
             || mounts.points().iter().any(|point| container.has_source_in(point))
@@ -272,8 +281,9 @@ fn stop_container(container: &Container) -> ExitResult {
     Ok(())
 }
 
-/// If the container was a task of Swarm, makes sure that it gets a successor. Only a manager of Swarm can do that. On a
-/// worker this warns, and the new mount reports the task if it does not come back.
+/// Swarm does not restart a stopped container, which it calls a *task*, but creates a successor. If this container was
+/// a task, this makes sure that it gets one. Only a manager machine can do that, so on a worker this warns. If no
+/// successor appears there, the process of the new mount reports that as a problem.
 fn replace_task(container: &Container) {
     if let Some(service) = &container.swarm_service
         && swarm::replace(container, service).is_err()

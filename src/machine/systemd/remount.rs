@@ -1,7 +1,11 @@
 //! Mounts the lines of `/etc/fstab` again after the process of their mount was killed.
 //!
-//! systemd does not notice the kill, because the dead mount stays in the kernel's table. A node replaces its own dead
-//! mount, but not the bind mounts of fstab that show parts of it. So `keelfs-remount.service` runs [`watch`].
+//! A killed process leaves a *dead* mount in the kernel's table. systemd sees that entry, and so does not mount the
+//! line again. A node replaces its own dead mount, but no line of fstab, not even one that binds a directory of the
+//! node's mount elsewhere. So `keelfs-remount.service` runs [`watch`], which repairs all lines.
+//!
+//! While nothing is mounted at a mount point, programs must not write to the local directory at that path. To prevent
+//! that, keelfs *closes* the directory: it makes the directory inaccessible, which lasts beyond the next boot.
 
 use crate::fuse::table::mounted_at;
 use crate::machine::error::ExitResult;
@@ -23,9 +27,8 @@ pub fn watch() -> ExitResult {
     let mut closed_binds = BTreeSet::new();
     loop {
         for line in fstab::lines() {
-            // While nothing is mounted, as after the next boot, programs must not write to the local directory under a
-            // mount point. The process of a mount prevents that by *closing* the directory: it makes it inaccessible. A
-            // bind mount has no process, so close its directory here, once.
+            // The process of an ordinary mount closes its own directory. A bind mount has no process, so its directory
+            // is closed here, when the bind mount is first seen.
             let is_mounted_bind = line.is_bind() && points::found(&line.target) == Found::Ours;
             if is_mounted_bind && !closed_binds.contains(&line.target) {
                 closed_binds.insert(line.target.clone());
@@ -48,6 +51,7 @@ fn repair(line: &FstabLine, awaiting_mount: &mut BTreeSet<PathBuf>) -> ExitResul
     // A dead bind mount stays in place until its source works again.
     if is_dead(target) && has_source(line) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
+        // The unmount uncovers the local directory, so make sure that the directory is closed.
         close_directory(target);
         points::detach(target, Unmount::Lazy)?;
         awaiting_mount.insert(target.clone());
@@ -71,8 +75,10 @@ fn close_directory(target: &Path) {
     }
 }
 
-/// Whether the mount's process has ended. A running process announces itself through a socket. Only a mount without
-/// such an announcement is probed by a request, because regular requests would keep the lease of an idle mount alive.
+/// Whether the keelfs mount at `target` is dead.
+///
+/// A probe can tell, by a system call on the mount. But a probe at every check would keep the lease of an idle mount
+/// alive. So a mount is not probed if its process *announces* itself, by holding a socket open.
 fn is_dead(target: &Path) -> bool {
     let suspect = mounted_at(target).filter(|mount| mount.is_ours() && !is_announced(mount));
     suspect.is_some_and(|mount| probe::health_on(target, mount.device_numbers()) == Health::Dead)

@@ -55,18 +55,20 @@ impl WatchedMount {
         processes.filter_map(|process| Some((Workload::of_process(process.pid)?, process.program.harm))).collect()
     }
 
-    /// Whether the cluster answers a query in time.
+    /// Whether a majority of the nodes works, which shows in a timely answer to a query.
     pub fn has_majority(&self) -> bool {
         let tree = Client::new(self.proxy.clone(), MAJORITY_TIMEOUT);
         let answers = async move {
             let answer = tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await;
             matches!(answer, Ok(Ok(_)))
         };
-        // The runtime may shut down during the query. A spawned task is then cancelled, which counts as no answer.
+        // The runtime may shut down during the query. So the query runs as a spawned task, which a shutdown merely
+        // cancels. That counts as no answer.
         self.runtime.block_on(self.runtime.spawn(answers)).unwrap_or(false)
     }
 
-    /// Whether an inode has no name any more. `false` if the cluster has not answered by the deadline.
+    /// Whether an inode, such as the directory that a container has as its volume, has no name any more. `false` if the
+    /// cluster has not answered by the deadline.
     pub fn is_deleted(&self, ino: Ino, deadline: Instant) -> bool {
         let proxy = self.proxy.clone();
         let is_gone = |answer| match answer {
@@ -74,9 +76,13 @@ impl WatchedMount {
             other => matches!(other, Err(Failure::Refused(Refusal::NoSuchInode))),
         };
         let query = Query::Attributes { ino };
-        // Ask cheaply first: a peek reads the nearest node, and recalls no delegation. It goes through a sibling, a
-        // proxy without the mount's cache, so that it does not keep the lease of that cache alive. But the nearest node
-        // may not know a new directory yet, which then looks deleted. So a linearizable query must confirm a deletion.
+        // The loop calls this again and again, and the inode nearly always exists. So ask in two steps:
+        //
+        // 1. A peek is cheap: it reads the state of the nearest node, however old, and ends no mount's delegation. It
+        //    goes through a sibling, a proxy without the mount's cache. Regular use of that cache would keep the lease
+        //    of an idle mount alive.
+        // 2. The nearest node may not have a new inode yet, which then looks deleted. So if the peek finds the inode
+        //    gone, a linearizable query must confirm that.
         let answer = async move {
             is_gone(proxy.sibling().peek(query.clone(), deadline).await) && is_gone(proxy.query(query, deadline).await)
         };
@@ -93,14 +99,16 @@ impl WatchedMount {
         mounts::of_fstab().into_iter().filter(|line| line.is_bind() && line.source.starts_with(&self.path)).collect()
     }
 
-    /// Logs that the loop has ended a subject. If a loss or a dead mount was the cause, the cluster is told too.
+    /// Logs that the loop has ended a subject. The cluster is told too if the subject had lost a lock, changes or open
+    /// files, or if its volume was not on the live mount.
     pub fn note_restart(&self, subject: &Subject, action: Action) {
         let verb = if action == Action::Kill { "killed" } else { "stopped" };
         tracing::warn!("{verb} {} for a restart: it {}", subject.name, subject.trouble());
         let harm = match subject.state {
             SubjectState::Faulty(Fault::Loss(harm)) => harm,
             SubjectState::Faulty(Fault::Volume) => Harm::DeadMount,
-            // The loop ends subjects for only one other fault, a lost namespace, for which there is no `Harm`.
+            // The loop ends a subject for only one other fault: it shares a namespace, such as the network, with a
+            // container that has restarted. `Harm` has no variant by which to report that.
             _ => return,
         };
         self.update_findings(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
