@@ -3,10 +3,12 @@
 //! Each part needs the parts before it, so a start has a fixed order:
 //!
 //! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with
-//! the    same directory or port fails before it changes the log.
-//! 2. [`Claim::start`] counts the start, learns which certificates are revoked, and opens the log.
-//! 3. Raft and the listener start. Raft votes only after the other members have admitted this start.
-//! 4. In a new cluster, the node with the lowest id writes the first membership.
+//!    the same directory or port fails before it changes the log.
+//! 2. [`Claim::start`] increments the *incarnation*, the number of starts that the data directory stores. It learns
+//!    which certificates are revoked, and opens the log.
+//! 3. Raft and the listener start. Raft votes only after the node's *admission*, in which the other members check that
+//!    the data directory is neither emptied nor an old copy.
+//! 4. In a new cluster, the node with the lowest id *founds* the cluster: it writes the first membership to the log.
 //! 5. The background tasks start. So do the *front ends*, the status page and the cs733 protocol, which are clients of
 //!    the node in its own process.
 //!
@@ -310,6 +312,7 @@ impl Node {
         is_log_empty: bool,
         cs733: Option<TcpListener>,
     ) -> Result<(), ExitError> {
+        // `bootstrapped` is false only on the node that is to found the cluster, and only until it has done so.
         if !directory.bootstrapped {
             bootstrap(directory, &self.replica, &self.own, is_log_empty).await?;
         }
@@ -431,8 +434,9 @@ impl Node {
     /// Stop the node in an orderly way. Each step has a time limit. The log stays open, and may be written, until the
     /// runtime ends.
     pub async fn stop(&mut self) {
-        // Let mounts with write-behind send their queued changes. This wait gives up on a mount that has been silent
-        // for some cluster time. So it must precede the stop of the expiry task, whose ticks advance that time.
+        // Wait until mounts with write-behind have sent their queued changes. The wait skips a mount that has been
+        // silent for too long, measured in cluster time. In an idle cluster, only the ticks of the expiry task advance
+        // that time. So this must come before `stop_front_ends` stops the expiry task.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
@@ -569,9 +573,10 @@ async fn open_log_of_start(
     incarnation: u64,
 ) -> Result<(Log, Identity), ExitError> {
     let (run, opening_run) = Uuid::new_v4().as_u64_pair();
-    // If entries are damaged, opening the log fetches them from peers, and so already needs an identity. The end of the
-    // log is not known yet. So this provisional identity has `u64::MAX` for it, which admission always accepts, and a
-    // random `run` of its own, which tells it from the final identity.
+    // If entries are damaged, opening the log fetches them from peers. A connection to a peer needs an identity, but
+    // the end of the log is not known yet. So the opening uses a provisional identity, whose `log_end` is `u64::MAX`.
+    // Peers skip the check of the log's end for that value. They check the final identity later, and can tell the two
+    // identities apart by their random `run`.
     let opening = Start { instance: directory.instance, incarnation, run: opening_run, log_end: u64::MAX };
     let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
     let log = open_log(directory, own.clone()).await?;
@@ -608,7 +613,8 @@ fn storage_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e
     error.downcast_ref().or_else(|| inner?.downcast_ref())
 }
 
-/// Write the first membership, unless the cluster exists already.
+/// Found the cluster, unless the log shows that this is done, and record the founding in the data directory. Only the
+/// node with the lowest id in a new cluster calls this.
 async fn bootstrap(
     directory: &mut DataDirectory,
     replica: &Replica,
@@ -629,7 +635,8 @@ async fn bootstrap(
     directory.mark_bootstrapped()
 }
 
-/// Fails if a peer has log entries: then the cluster exists, and this node has lost its log.
+/// Fails if a peer has log entries. No node has entries before the founding, and only this node may found the cluster.
+/// So such a peer shows that this node has founded the cluster earlier, and has lost its log since.
 async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<(), ExitError> {
     let DataDirectory { cluster, members, .. } = directory;
     let looked_up =
