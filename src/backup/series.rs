@@ -9,8 +9,8 @@
 //! 000002-2027-01-01T030000Z-changes.tar.zst       each increment continues the archive before it
 //! ```
 //!
-//! The number at the beginning of a name gives the order, and not the time, because a clock may be wrong. Files with
-//! other names are never touched.
+//! The archives are ordered by the number at the beginning of their names. The time in a name is not reliable, because
+//! a clock may be wrong. Files with other names are never touched.
 
 use crate::archive::{Reader, Start};
 use crate::client::{Error, Result};

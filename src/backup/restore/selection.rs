@@ -26,6 +26,8 @@ struct Position {
 /// The first pass. It takes the members of all archives, and then makes a [`Selection`] for each archive.
 #[derive(Default)]
 pub struct Selector {
+    /// For each name, the position of the member that has its content. A hard link gets the position of the file to
+    /// which it links, so several names can have the same position.
     tree: MemberTree<Position>,
 }
 

@@ -6,11 +6,12 @@
 //!
 //! * If `/app` does not exist, the hidden directory is created beside it, and is *renamed* to `/app`.
 //! * If `/app` is a directory, the hidden directory is created inside it. Then the two directories *exchange* their
-//!   attributes and their entries, except that the hidden directory stays in `/app`. So `/app` remains the same inode
-//!   for mounts and programs that use it, and the root can be restored too. The hidden directory then has the old
-//!   entries, and is deleted.
-//! * If that directory is not empty, a *merge* is tried first. It exchanges only the entries that differ, at any depth.
-//!   A restore with `--missing` is always a merge, which only adds the names that the target lacks.
+//!   attributes and all their entries other than the hidden directory itself. Afterwards `/app` has the restored
+//!   entries, and the hidden directory has the old entries and is deleted. `/app` remains the same inode for the mounts
+//!   and programs that use it, and even the root can be restored in this way.
+//! * If `/app` is a directory with entries, a *merge* is tried before an exchange. A merge exchanges only the entries
+//!   that differ, at any depth. A restore with `--missing` is always a merge, which only adds the names that the target
+//!   lacks.
 //!
 //! These commands are [`RestoreStep`]s. If some nodes run a release without them, ordinary commands are sent instead.
 //!
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 /// Only root may read the tree before it is complete.
 const HIDDEN_MODE: u32 = 0o700;
-/// After a failure, the hidden directory is deleted. If that takes longer than this, the user is told what goes on.
+/// After a failure, the hidden directory is deleted. If the deletion takes longer than this, a warning announces it.
 const SILENT_TIME: Duration = Duration::from_secs(1);
 
 /// How a running restore communicates with the user, or with the program that has started it.
@@ -127,7 +128,7 @@ impl Plan {
         is_backup: bool,
     ) -> Result<Plan, Failure> {
         // The target keeps its quota in two cases. The archive of another program usually records no quota. And a
-        // client with a scoped certificate sees its directory as the root, and leaves the quota of that root alone.
+        // client with a scoped certificate sees its directory as the root, whose quota the nodes forbid it to change.
         let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
         let old = metadata(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
@@ -237,7 +238,8 @@ impl Staging {
         }
     }
 
-    /// How much the upload may create. With more, the publishing command would certainly be refused.
+    /// How much the upload may create. With more, the publishing command would certainly be refused. That command
+    /// accepts a restored tree that fits into the quotas, or is no larger than the old content that it replaces.
     fn headroom(&self) -> Headroom {
         let Plan { old_names, placement, space, .. } = &self.plan;
         let room_in = |allowance: Option<Allowance>| match allowance {
@@ -245,11 +247,12 @@ impl Staging {
             // The target's old content will be deleted, which may free the whole quota.
             Some(Allowance { limit, available: 1.. }) => limit,
             // Either there is no quota, or the quota is full. The old content may exceed a full quota by any amount,
-            // and the restored tree may be as large as the old content. So no bound is known.
+            // and a restored tree of the same size would be accepted. So no bound is known.
             _ => u64::MAX,
         };
 
         // An exchange moves the old and the new names of the target in one log entry, so their total size is limited.
+        // A rename moves only the name of the hidden directory.
         let is_rename = matches!(placement, Placement::Rename(_));
         let name_bytes_max = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
         let old_name_bytes: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
@@ -373,8 +376,8 @@ impl Staging {
         if !self.only_adds() {
             // The target will get the attributes of the hidden directory. The root has extended attributes that record
             // the nightly backups, and these must survive the restore. So copy them to the hidden directory.
-            let live = metadata(&self.steps.client, &self.plan.parent).await?;
-            record::copy(&self.steps.client, live.xattrs, inner).await?;
+            let target_now = metadata(&self.steps.client, &self.plan.parent).await?;
+            record::copy(&self.steps.client, target_now.xattrs, inner).await?;
         }
         let is_merged = self.try_merge(new_quota).await?;
         if is_merged {
@@ -577,8 +580,10 @@ impl Staging {
         let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
 
-        // The parent gets its former time back, unless others have changed its entries meanwhile. One log entry has
-        // created the hidden directory and changed the parent, so without such changes their versions are equal.
+        // Creating and removing the hidden directory has changed the parent's modification time. The parent gets its
+        // former time back, unless others have changed its entries too. The version of a directory is the index of the
+        // last log entry that changed its names. The log entry that created the hidden directory gave its index to both
+        // directories, so the parent kept that version until the removal only if nobody else changed its names.
         if parent_now.version == self.hidden.attributes.version {
             self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
         }
@@ -597,11 +602,12 @@ async fn make_hidden(steps: &StepSender, location: &Location) -> Result<Attribut
     steps.make(location.clone(), NewNode::Directory, changes, Bytes::new()).await
 }
 
-/// The mode, the owner and the extended attributes of a live directory.
+/// The mode, the owner and the extended attributes of a directory in the cluster.
 async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
     let xattrs = match client.ask(ask::details(found.ino)).await {
         Ok(details) => details.xattrs,
-        // A node that lacks this query cannot exchange directories either, which `check_exchange` reports.
+        // A node that lacks this query cannot exchange directories either. Continue, so that `check_exchange` fails the
+        // restore with an explanation.
         Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
         Err(failure) => return Err(failure),
     };
