@@ -46,6 +46,7 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     // The command shares the position of `input_file`, so its reads move that position. A command that opens
     // /dev/stdin, or maps its input, only changes the access time, which `in_memory` has set to the epoch.
     let has_read = input_file.stream_position()? > 0 || input_file.metadata()?.accessed()? != UNIX_EPOCH;
+    // Since `wait`, the count of this process includes all writes of the command, also those to its output pipe.
     let other_bytes = bytes_written().saturating_sub(written_before + output.len() as u64);
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(Filtered { output, has_read, other_bytes }),
@@ -73,9 +74,11 @@ pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     if bytes <= bytes_max as u64 {
         return Ok(());
     }
-    // The limit shows the kind of update: `STAGED_CONTENT_BYTES_MAX` applies without `--rename`, and a higher limit
-    // applies with that flag.
-    let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
+    // The advice names the next larger way to replace a file. A plain `keelfs update` has the limit
+    // `STAGED_CONTENT_BYTES_MAX`, and `--rename` has a higher one. Beyond that, the user must write a new file, give it
+    // the extended attribute `user.keelfs.replace-if`, and rename it over the old file.
+    let is_plain_update = bytes_max == STAGED_CONTENT_BYTES_MAX;
+    let remedy = if is_plain_update { "--rename" } else { "the attribute replace-if" };
     let limit = size(bytes_max as u64);
     Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
 }

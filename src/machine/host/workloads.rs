@@ -1,8 +1,8 @@
 //! Finds the *workloads* of this machine, its containers and listed services, and the files that their processes hold.
 //!
 //! When a process has lost a lock or its mount, keelfs must end the whole program, which its supervisor then starts
-//! again. Each container and service has a cgroup, such as `/system.slice/docker-ID.scope`. So cgroup v2 shows which
-//! processes belong together, and can kill them, in the same way for all engines.
+//! again. Each container and service has a cgroup, such as `/system.slice/docker-ID.scope`. So keelfs uses cgroup v2 to
+//! find the processes that belong together, and to kill them. That works in the same way for all container engines.
 //!
 //! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
 //! A *listed service* is the cgroup of a service that the administrator has named in `/etc/keelfs/containers`, without
@@ -82,8 +82,8 @@ impl Workload {
         self.container_id().and_then(name_in_docker).is_some()
     }
 
-    /// Whether the cgroup is frozen, as by `docker pause`. The runtime crun freezes only a cgroup below the
-    /// container's.
+    /// Whether the workload is frozen, as by `docker pause`. The runtime crun does not freeze the container's cgroup
+    /// itself, but a child of that cgroup with the name `container`.
     pub fn is_paused(&self) -> bool {
         let is_frozen = |file| fs::read(self.cgroup.join(file)).is_ok_and(|value| value.starts_with(b"1"));
         is_frozen("cgroup.freeze") || is_frozen("container/cgroup.freeze")
@@ -258,16 +258,17 @@ fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceUse {
     pub device: Device,
-    /// A path through `/proc` by which this process can reach the held file or mount.
+    /// A path through `/proc` by which keelfs can reach the held file or mount.
     pub link: PathBuf,
-    /// The path of a mount, as the process sees it. `None`: a file or a directory.
+    /// The path of a mount, as the process that holds it sees it. `None`: a file or a directory is held.
     pub mount_point: Option<PathBuf>,
 }
 
 impl DeviceUse {
-    /// Whether this mount only repeats one of the machine's mounts, `originals`, and so is no volume. Such a mount has
-    /// the same device, and its path ends in the original path: `/srv/shared` in a copy of the machine's mount
-    /// namespace, or `/host/srv/shared` in a container that sees all files of the machine.
+    /// Whether this mount only repeats one of the machine's mounts, `originals`. Such a mount is no *volume*: a
+    /// directory of the tree that was mounted for a container to use. A repeated mount has the device of the original,
+    /// and its path ends in the original's path: `/srv/shared` in a copy of the machine's mount namespace, or
+    /// `/host/srv/shared` in a container that sees all files of the machine.
     pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);
@@ -312,7 +313,9 @@ pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
     let is_wanted =
         |volume: &DeviceUse| wanted_entries.iter().any(|entry| volume.mount_point.as_ref() == Some(&entry.path));
 
-    // A volume inside another one is left out, because the lookup of its path would be a request to the mount.
+    // The `statx` below must send no request to a keelfs mount. For a volume at `/data`, the kernel resolves the path
+    // in the container's own file system, and has the inode number of the volume's root in memory. But for a second
+    // volume at `/data/logs`, it would look up `logs` in the keelfs mount at `/data`. So nested volumes are left out.
     let mounts = mounts_of(pid);
     let is_nested =
         |volume: &DeviceUse| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));

@@ -41,8 +41,9 @@ pub async fn supervise(
     let mut was_lost = false;
     loop {
         if let Some(code) = job.poll_exit_code() {
-            // If this process was suspended beyond the deadline, the guard has killed the command on its own. This
-            // process survives its own timer if it is the first of a pid namespace (see the module `deadline`).
+            // If this process was suspended beyond the deadline, the timers of step 3 have fired, and the guard has
+            // killed the command. Normally this process is then dead too. But the kernel drops the timer's `SIGKILL`
+            // for the first process of a pid namespace. Such a process resumes here, and must report the lock as lost.
             was_lost |= since_boot() >= deadline;
             // A command that has failed or was interrupted may have abandoned changes that are still in flight. These
             // must not take effect when another process has the lock, so the cluster is told to refuse them.
@@ -63,6 +64,7 @@ pub async fn supervise(
         }
         let must_kill = since_boot() + LOCK_KILL_AHEAD >= deadline;
         let timers_set = if must_kill {
+            // Step 2. `expire_now` also disarms the timer that would kill this process, which has to report the loss.
             job.tell_guard(KILL_ALL);
             job.expire_now()
         } else {
@@ -71,8 +73,8 @@ pub async fn supervise(
         timers_set.context(|| "cannot set a timer".into())?;
 
         tokio::select! {
-            // `Job::start` has replaced tokio's handlers by ones that pass signals on directly. So this branch is only
-            // for a signal that arrived before that.
+            // Since `Job::start`, signal handlers pass each signal directly to the guard, and `signals` gets no new
+            // ones. This branch forwards a signal that `signals` had received before those handlers were installed.
             signal = signals.next() => job.tell_guard(signal),
             _ = child_events.recv() => {}
             () = tokio::time::sleep(CHECK_EVERY) => {}

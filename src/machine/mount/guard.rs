@@ -49,8 +49,9 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// The directory that the mount at this path covers. It is reached through a clone of the mount that contains the
-    /// parent directory, because a clone has no other mounts on top of it. Only root can make such a clone.
+    /// The local directory that the mount at this path covers. The path itself leads into that mount. So this clones
+    /// the mount of the parent directory, as a bind mount would, and opens the name in the clone. The clone has none of
+    /// the mounts below the parent, so nothing covers the directory there. Only root can make such a clone.
     pub fn beneath(path: &Path) -> ExitResult<MountPoint> {
         let what = || format!("cannot access the directory below the mount at {}", path.display());
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {

@@ -167,9 +167,12 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
 
-    // A mount with write-behind keeps a *queue marker*: a file that tells the next mount which changes this one may
-    // have lost. A running mount holds a lock on its marker. After a clean unmount of a running mount, the marker is
-    // obsolete. The marker of a dead or lazily unmounted mount must stay: that mount may have unreported losses.
+    // A mount with write-behind keeps a *queue marker*: a file that lists the programs whose changes are queued or were
+    // lost. The next mount at this path reads the marker, and keeps failing the calls of programs that lost changes.
+    //
+    // A clean unmount of a running mount is the user's way to clear those errors, so it removes the marker. The marker
+    // of a dead or lazily unmounted mount must stay: that mount may have unreported losses. A mount holds a lock on its
+    // marker only while it runs, so the markers are selected before the unmount.
     let mut obsolete_markers = ForeignMarker::all(dir);
     obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
@@ -210,7 +213,8 @@ pub fn reopen(path: &Path) {
 /// Unmount, and leave the directory as it is.
 pub fn detach(path: &Path, how: Unmount) -> ExitResult {
     // After a lazy unmount, programs may still hold the mount, but the kernel's table no longer lists it. To find those
-    // programs later, keelfs needs a record of the mount's device. Mounts of earlier releases have left no such record.
+    // programs later, keelfs needs a record of the mount's device. A mount normally writes that record itself, but one
+    // of an earlier release does not. So the record is written now, while the table still has the device.
     dead_mounts::record_if_unknown(path);
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }

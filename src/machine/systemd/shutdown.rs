@@ -6,8 +6,11 @@
 //! is ordered to start after the node, the mounts of fstab and the network, so systemd stops those only when this
 //! command has ended.
 //!
-//! Other machines may shut down at the same time, while our services still need a majority to save their data. So this
-//! machine opens a *notice*: a session whose label asks the nodes of other machines to stay (see `majority`).
+//! Other machines may shut down at the same time, while our services still need a majority to save their data. So the
+//! machines inform each other by *notices*: sessions with a known label (see `majority`). This machine opens two kinds:
+//!
+//! 1. While its services and mounts stop, a [`Notice::Mounts`] asks the nodes of other machines to stay.
+//! 2. Before its node stops, a [`Notice::Node`] tells the other nodes not to count on that node for the majority.
 //!
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
@@ -101,8 +104,9 @@ fn sync_mounts() {
     }
 }
 
-/// The proxies for the notices, not yet opened: one for each mount of fstab, and one for the node's cluster. A line
-/// of fstab may mount any cluster, so only the latter notice names this machine's node.
+/// The proxies for the [`Notice::Mounts`], not yet opened: one for each mount of fstab, and one for the cluster of this
+/// machine's node. Only the last one names that node. A line of fstab may mount another cluster, in which the same
+/// number would mean another node.
 fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
     // Only lines that are mounted now need a cluster. A bind mount merely shows a part of another mount.
@@ -162,9 +166,10 @@ fn end(process: &Daemon, kind: &str) {
 
 /// Stops the node once no other machine needs it for a majority.
 ///
-/// The node has a notice of its own, which tells the other nodes not to count on it. If the cluster continues, that
-/// notice must stay open until the node has ended, and a VPN to the other nodes must stay up as long. That is why this
-/// command stops the node, and does not leave that to systemd.
+/// If a majority remains without this node, the node's [`Notice::Node`] must stay open until the node has ended, so
+/// that no other node counts on it meanwhile. Closing the notice afterwards needs the network, including any VPN to the
+/// other nodes, and systemd keeps those up only while this command runs. That is why this command stops the node, and
+/// does not leave that to systemd.
 async fn stop_node() {
     let Some(process) = node_process().await else { return };
     let notice = wait_until_spare().await.unwrap_or_else(|why| {
@@ -177,7 +182,8 @@ async fn stop_node() {
     }
 }
 
-/// The process of the node's service. If systemd does not answer, it is the node that has the package's settings.
+/// The process of the node's service. If systemd does not answer, this looks for a node that was started as the service
+/// starts it: with the file [`SETTINGS`] as its `--config`.
 async fn node_process() -> Option<Daemon> {
     match ask(manager::node_process).await {
         Ok(pid) => Daemon::open(pid?, &Service::AnyNode),
