@@ -4,6 +4,10 @@
 //! A revocation must reach every node, also without a majority, so the ledger is not part of the replicated state.
 //! Instead, each node asks all other members once a second for the records that it lacks. For example, a certificate is
 //! revoked at node 1 while node 3 is down. Node 3 asks the others when it starts, before it serves any client.
+//!
+//! The ledger also records which certificate is used at which address, because an operator can revoke a node by its
+//! host name. That revokes all certificates recorded for the host. So a node records its certificate only when it is
+//! certain of its own address, which the cluster may have changed while the node was down.
 
 use super::exit::ExitError;
 use super::identity::DataDirectory;
@@ -51,9 +55,8 @@ impl LedgerSync {
             resolver: Resolver::default(),
             links: Mutex::default(),
         };
-        // The ledger also records which certificate is used at which address. At the first start, the address in the
-        // data directory is current. At a later start it may be stale, because the cluster may have changed the address
-        // while the node was down. Then `run` records the certificate, once the address is certain.
+        // Only at the first start is the address in the data directory certain to be current. After a later start,
+        // `run` records the certificate.
         if incarnation == 1 {
             sync.record_own_certificate(&directory.members);
         }
@@ -93,8 +96,7 @@ impl LedgerSync {
         }
     }
 
-    /// Record which certificate is used at this node's address. An operator can revoke a node by its host name, which
-    /// revokes the certificates recorded for that host. So the address in `members` must be current.
+    /// Record which certificate is used at this node's address. That address in `members` must be current.
     fn record_own_certificate(&self, members: &BTreeMap<NodeId, NodeAddress>) {
         if let Some(own) = members.get(&self.node) {
             // This adds a record to the ledger in memory. If the ledger is full, the node continues without the record.
@@ -113,8 +115,9 @@ impl LedgerSync {
 
     /// Copy the records that this node lacks from one member. Returns whether the member has answered.
     async fn fetch_from(&self, node: NodeId, name: NodeAddress, deadline: Instant) -> bool {
-        // `address` starts a DNS lookup in the background, which continues even if this round times out. `looked_up`
-        // waits for a lookup, unless an address is known already.
+        // While the name has no known address, `looked_up` waits for a DNS lookup. If the round times out first, the
+        // result of that lookup is lost. So `address` first starts a lookup in the background, whose result a later
+        // round can use.
         let known = self.resolver.address(&name);
         let Some(address) = self.resolver.looked_up(&name).await.or(known) else { return false };
 

@@ -1,12 +1,18 @@
 //! When entries were committed, as this node has seen it on its own monotonic clock.
 //!
-//! The leader needs two facts from that. The time since the last entry says when the next tick is due. And the time
-//! since the last *break* says whether clients were able to renew their sessions. A break is a time of at least
-//! [`COMMIT_BREAK_TIME`] without a commit. Between breaks, the commits are *steady*.
+//! The leader needs two facts. The time since the last entry says when the next tick is due. And a session may be ended
+//! only if its client could have renewed it, so the leader must know for how long renewals have been possible. Two
+//! events can make the deadlines of all sessions pass while no client can renew:
 //!
-//! For example, the network is cut for a minute, and afterwards the same node leads again. Its cluster time has
-//! continued, so the deadlines of all sessions have passed, although no client could have renewed its session. This
-//! node has seen no commit during that minute, and so knows that the commits have only just become steady again.
+//! * A *break* is a time of at least [`COMMIT_BREAK_TIME`] without a commit. For example, the network is cut for a
+//!   minute, and afterwards the same node leads again. Its cluster time has continued during that minute. This node
+//!   recognizes a break by the lack of commits.
+//! * A *downtime* is a time in which no cluster ran. For example, the power fails for an hour. The first leader
+//!   afterwards adds that hour to the cluster time (`raft::members::downtime`). This node may have just started, so it
+//!   recognizes a downtime by the jump of the cluster time.
+//!
+//! The commits count as *steady* from the end of the last break. After a downtime, they count as steady only when
+//! [`GRACE`] has passed. A leader ends an ordinary session once the commits have been steady for [`ALL_RENEWED_TIME`].
 
 use crate::fs::ClusterTime;
 use crate::limits::SESSION_TTL_NS;
@@ -17,8 +23,8 @@ use tokio::time::{Instant, timeout};
 
 /// How often the leader looks at the state.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A leader ends sessions once the commits have been steady for [`ALL_RENEWED_TIME`]. After a downtime of the whole
-/// cluster, it waits for this time in addition, so that each client has the full lifetime of a session to return.
+/// How long after a downtime the commits begin to count as steady. Together with [`ALL_RENEWED_TIME`], this gives each
+/// client the full lifetime of a session to return.
 const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(ALL_RENEWED_TIME);
 
 /// What this node has seen of the committed entries.
@@ -27,7 +33,7 @@ pub struct Commits {
     pub last_stamp: ClusterTime,
     /// When this node first saw that cluster time.
     pub last_seen_at: Instant,
-    /// When the last break ended. After a downtime, this is set to [`GRACE`] in the future.
+    /// From when the commits count as steady. This lies in the future during the [`GRACE`] after a downtime.
     pub steady_since: Instant,
 }
 
@@ -39,7 +45,7 @@ impl Commits {
     /// Call this at each check, with the cluster time of the last applied entry. A changed value shows a new commit.
     pub fn observe(&mut self, last_stamp: ClusterTime, now: Instant) {
         if self.time_since_last(now) >= COMMIT_BREAK_TIME {
-            // This is a break. `max` keeps a time in the future, which a downtime has set.
+            // This is a break. Because of `max`, a break does not shorten the grace after a downtime.
             self.steady_since = self.steady_since.max(now);
         }
         if last_stamp != self.last_stamp {
@@ -49,11 +55,11 @@ impl Commits {
         }
     }
 
-    /// Notice a downtime of the whole cluster. `time` is the cluster time of a new entry, or the current one of this
-    /// leader, which jumps before any entry shows the jump.
+    /// If `time` shows a downtime, begin the [`GRACE`]. Normally, cluster time advances as fast as this node's clock.
+    /// If it has advanced much more since the last entry, a leader has added a downtime to it.
     ///
-    /// Normally, cluster time advances as fast as this node's clock. If it has advanced much more since the last entry,
-    /// a leader has added a downtime to it, and the clients need [`GRACE`] to return.
+    /// `time` is the cluster time of a new entry. A leader also passes the cluster time that its next proposal would
+    /// get, because it must notice the jump before it proposes to end any session.
     pub fn detect_downtime(&mut self, time: ClusterTime, now: Instant) {
         let advance = Duration::from_nanos(time.0.saturating_sub(self.last_stamp.0));
         if advance >= self.time_since_last(now) + COMMIT_BREAK_TIME {

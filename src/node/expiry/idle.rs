@@ -1,14 +1,20 @@
 //! How often the leader proposes a tick. Each tick is a synced write on every node, so an idle cluster makes few.
 //!
 //! A mount is *idle* while its session holds nothing, such as a lock or a delegation. Such a mount renews its session
-//! seldom. A cluster is idle while all its sessions belong to live, idle mounts. Up to [`IDLE_SILENCE_MAX`] may then
-//! pass between two ticks, instead of a second. Two things make the ticks more frequent again:
+//! seldom. A cluster is idle while all its sessions belong to idle mounts whose renewals still arrive. Up to
+//! [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second. Two things bring the next tick forward:
 //!
 //! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
-//! * A member has caught up. When the leader of an idle cluster fails, its successor asks the other nodes how much time
-//!   has passed since the last entry (`raft::members::downtime`). A member measures that time from the moment when it
-//!   saw the entry, so a member that got the entry late would report too little. Therefore the leader proposes a tick,
-//!   which that member gets without delay.
+//! * A member has *caught up*: it has the whole log, and did not at the previous check.
+//!
+//! The second rule protects the cluster time. A new leader continues from the last entry, and adds the time that has
+//! passed since that entry according to the voters (`raft::members::downtime`). Without the rule:
+//!
+//! 1. The last entry is made at 0 s. Node 3 is down, and gets that entry only at 100 s.
+//! 2. At 110 s, the leader fails. Node 3 counts from the moment when it saw the entry, and reports 10 s.
+//! 3. If the new leader needs the report of node 3, the cluster time loses 100 s, and files expire that much later.
+//!
+//! With the rule, the leader proposes a tick at 100 s, which node 3 gets without delay.
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
@@ -41,9 +47,10 @@ struct LastIdle {
 }
 
 impl IdleSessions {
-    /// Call this at each check. `up_to_date` are the members that respond and have the whole log; a follower passes an
-    /// empty set. So to a new leader all members seem to have just caught up, and it proposes a tick. That first entry
-    /// starts the new leader's cluster time.
+    /// Call this at each check. `up_to_date` are the members that respond and have the whole log.
+    ///
+    /// A follower passes an empty set. So when this node becomes the leader, all members seem to have just caught up,
+    /// and it proposes a tick. That is intended: a new leader's cluster time begins to run with its first stamp.
     pub fn observe(&mut self, state: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
         for (session, renewed) in state.sessions_that_may_idle() {
             self.sessions.insert(session, LastIdle { at: now, renewed });
@@ -57,8 +64,9 @@ impl IdleSessions {
         self.up_to_date = up_to_date;
     }
 
-    /// When the session was last seen idle. `renewed` is the cluster time of its latest renewal. `None`: the session
-    /// has not been idle since then.
+    /// When the session was last seen idle. An idle mount renews seldom, so the caller allows its session a longer
+    /// silence. `renewed` is the cluster time of the session's latest renewal. `None`: the session has not been seen
+    /// idle since that renewal.
     pub fn idle_until(&self, session: SessionId, renewed: ClusterTime) -> Option<Instant> {
         let last = self.sessions.get(&session)?;
         (last.renewed == renewed).then_some(last.at)
@@ -68,10 +76,10 @@ impl IdleSessions {
     pub fn tick_interval(&self, state: &State, time: ClusterTime) -> Duration {
         let between = |from: ClusterTime, to: ClusterTime| Duration::from_nanos(to.0.saturating_sub(from.0));
         // An idle mount that has not renewed its session for `IDLE_SILENCE_MAX` may have failed, so it is not counted.
-        let live_and_idle =
+        let responsive_and_idle =
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
         // Older formats of the state do not allow idling.
-        let is_cluster_idle = state.allows_idling() && live_and_idle.count() == state.session_count();
+        let is_cluster_idle = state.allows_idling() && responsive_and_idle.count() == state.session_count();
         let has_member_caught_up = self.caught_up_at == Some(state.cluster_time());
         if !is_cluster_idle || has_member_caught_up {
             return TICK_INTERVAL;
