@@ -172,15 +172,17 @@ impl Copier<'_> {
         let Ok(Some(file @ FileInfo { kind: FileKind::File, .. })) = self.stat(to, Links::Keep).await else {
             return Ok(());
         };
-        // `file.ino` is an inode number of the tree if `to` is in the tree, or in a mount of it. It is used only then.
+        // Two files of this tree are the same if their inode numbers in the tree are equal. `file.ino` is such a number
+        // if `to` is in the tree, or in a mount of it.
         let replaced = Some(Ino(file.ino));
         // Whether a local path leads into a mount of this tree, and there to the inode of `to`.
         let leads_to_replaced_inode =
             |local| local_target(local).and_then(|file| paths::mounted_inode(self.tree, file)) == replaced;
+        // Files outside the tree are compared by their device and their inode number on this machine.
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
 
         let is_same = match (link, to) {
-            // `to` is in a mount of this tree.
+            // Applied to `to` itself, the test only asks whether `to` is in a mount of this tree.
             (Endpoint::Tree(link), Endpoint::Local(to)) if leads_to_replaced_inode(to) => {
                 paths::target_inode(self.tree, link).await? == replaced
             }
@@ -188,7 +190,7 @@ impl Copier<'_> {
             (Endpoint::Tree(link), Endpoint::Local(to)) => {
                 paths::outside_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
             }
-            // `to` is in the tree, and the local link may lead there through a mount.
+            // `cp` refuses two local paths, so `to` is in the tree. The local link may lead there through a mount.
             (Endpoint::Local(link), _) => leads_to_replaced_inode(link),
             // Two paths in the tree were handled at the top.
             _ => false,
@@ -245,7 +247,8 @@ impl Copier<'_> {
         if !mounts().iter().any(|mount| mount.is_ours() && mount.device == device) {
             return false;
         }
-        // If the mount shows this tree, the tree has an inode with the same number and the same ctime.
+        // A mount of this tree shows the directory with the inode number and the ctime that it has in the tree. Another
+        // cluster may use the same number, but hardly with the same ctime to the nanosecond.
         let Ok(in_tree) = self.tree.ask(ask::attributes(Ino(found.ino()))).await else { return false };
         in_tree.ctime.seconds == found.ctime() && i64::from(in_tree.ctime.nanos) == found.ctime_nsec()
     }
