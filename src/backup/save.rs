@@ -11,6 +11,13 @@
 //! * Everything below a directory that was moved ([`Details::moved`]). The inodes there have not changed, but the
 //!   earlier backup has them at other paths.
 //! * With each directory that is written, the list of all its names. A restore deletes the names that the list lacks.
+//!
+//! An unchanged file may have one name below a moved directory, `moved/a`, and another name elsewhere, `old/b`. After a
+//! restore, the two must still be one inode. What the increment contains depends on the name that the walk finds first:
+//!
+//! * `old/b`: it is not written, because an earlier archive has it. `moved/a` is written as a link to `old/b`.
+//! * `moved/a`: it is written with its data, so a restore creates a new inode. `old/b` is then written too, as a link
+//!   to `moved/a`, or else it would keep the inode from the earlier archive.
 
 use super::nightly::record::is_record;
 use super::source::{PIECE_BYTES, Source};
@@ -169,7 +176,8 @@ impl Walk<'_, '_> {
         let is_top = path.is_empty();
         let mut belongs_to_backup = saves_all || is_top || self.has_changed(&found);
 
-        // In an increment, a directory lists its names, and is also written if one of its files is.
+        // In an increment, a directory lists its names. An unchanged directory is written too if one of its files is.
+        // When tar extracts that file, the directory's modification time changes, and this member lets tar set it back.
         let mut names = None;
         if self.since.is_some() {
             let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;
@@ -209,8 +217,8 @@ impl Walk<'_, '_> {
             } else if directory.saves_all || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
-                // This file is unchanged, so an earlier archive has it under this name. The walk may still find another
-                // name of the file below a moved directory. That name can then be written as a link, without the data.
+                // An earlier archive has this unchanged file under this name. Remember the name, so that a further name
+                // below a moved directory can be written as a link, without the data.
                 let first = FirstName { path: join(&directory.path, &entry), is_written: false };
                 self.first_names.entry(entry.attributes.ino).or_insert(first);
             }
@@ -312,10 +320,8 @@ impl Walk<'_, '_> {
     }
 
     /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
-    /// archive already has the file under another name.
-    ///
-    /// In the second case, an unchanged file was written below a moved directory. A restore creates a new inode for it,
-    /// so the file's other names must be written too, as links to that inode.
+    /// archive already has the file under another name, below a moved directory. In the second case, a restore creates
+    /// a new inode for the file, so this name must be written too, as a link to that inode.
     fn is_included(&self, file: &Attributes) -> bool {
         self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
     }

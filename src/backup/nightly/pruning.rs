@@ -31,20 +31,23 @@ impl Plan {
     /// Find the archives to delete: those of all chains that are older than the intact chains which keep the promises.
     /// The caller has already verified the newest chain.
     pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
-        // The chains are listed oldest first. `chains[..first_kept]` may be deleted if the others are intact, and
-        // `chains[first_intact..]` are known to be intact.
+        // The chains are listed oldest first, and form three ranges:
+        //
+        // * `..first_kept` is surplus, provided that all newer chains are intact.
+        // * `first_kept..first_intact` is kept, and not yet verified.
+        // * `first_intact..` is kept, and known to be intact.
         let mut chains = chains_of_newest_path(series);
         let mut first_kept = self.surplus_chains(&chains);
         let mut first_intact = chains.len().saturating_sub(1);
         let mut damage = Vec::new();
 
-        // Verify the chains between these two ranges, newest first. A damaged chain is dropped from the list, so older
-        // chains must stay in its place. Once nothing is left to delete, further verification is needless.
+        // Verify the middle range, newest first. A damaged chain does not count towards the promises, so it is dropped
+        // from the list, and older chains are kept instead. Once no chain is surplus, further verification is needless.
         while first_kept > 0 && first_intact > first_kept {
             first_intact -= 1;
             if let Err(why) = check_chain(chains[first_intact], progress) {
                 damage.push(why);
-                // The intact chains move up by one, so `first_intact` is the first of them again.
+                // After the removal, the oldest intact chain has the index `first_intact` again.
                 chains.remove(first_intact);
                 first_kept = self.surplus_chains(&chains);
             }
@@ -58,10 +61,11 @@ impl Plan {
         chains[..self.surplus_chains(&chains)].concat().len()
     }
 
-    /// How many of the oldest chains may go, if the others are intact.
+    /// How many of the oldest chains may go, provided that all newer chains are intact.
     fn surplus_chains(&self, chains: &[&[Archive]]) -> usize {
         let interval = Duration::from_secs(self.every_seconds);
-        // The promised history is that of `keep - 1` complete chains, because the newest chain may have just begun.
+        // The promised history is that of `keep - 1` complete chains, because the newest chain may have just begun. A
+        // complete chain covers one interval for its full backup, and one for each increment.
         let intervals = self.keep.saturating_sub(1).saturating_mul(self.increments.saturating_add(1));
         // Half an interval less is accepted, as a margin for imprecise timers and for summer time.
         let mut missing_history = interval.saturating_mul(intervals).saturating_sub(interval / 2);

@@ -49,8 +49,9 @@ impl Missing {
         let live = list(client, live_top).await?;
         let mut journals = Journals::knowing(client, top, live.iter());
 
-        // A journal conflicts with a restored database if the journal was written after this index. At another path
-        // than the former one, any journal with data conflicts.
+        // A database must not come back beside a live journal that was written after the snapshot. At another path than
+        // the former one, a live journal belongs to another database, whatever its age. The index 0 makes every journal
+        // count as newer.
         let saved_at = since.unwrap_or(LogIndex(0));
 
         // The paths are sorted, so each directory is decided before the names in it.
@@ -60,9 +61,9 @@ impl Missing {
                 continue;
             }
             let full_path = top.join(path);
-            // A name of any kind may belong to the journal of a database that is a directory, as PostgreSQL's is. Only
-            // a regular file can also be a database in one file, or the journal of such a database.
+            // Some databases are a directory, as PostgreSQL's is, and their journal may contain names of any kind.
             let mut conflict = journals.conflict_of_directory(&full_path, JournalNames::All).await?;
+            // Other databases are one file with a journal beside it, as SQLite's is. Both are regular files.
             if conflict.is_none() && source.kind == FileKind::File {
                 conflict = journals.conflict_of_file(&full_path, saved_at).await?;
             }
@@ -77,9 +78,11 @@ impl Missing {
             return Ok(missing);
         }
 
-        // Compare the live names with the snapshot. If a live file is unchanged, and its source has further names, the
-        // missing ones among these become links to the live file. That holds only at the former path, because elsewhere
-        // an equal file is merely a copy. Any new or changed file makes the result mixed.
+        // Compare the names in the target with the snapshot. A new or changed file makes the result mixed.
+        //
+        // An unchanged file whose source has further names is the file to which the missing ones among these are
+        // linked. It may be the same inode as the source, or an equal copy that has taken its place. But if the target
+        // is not the former path, an equal file is unrelated to the source, and gets no links.
         let is_at_former_path = since.is_some();
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(client, old_top, live_top.as_ref()).await?;
@@ -93,8 +96,8 @@ impl Missing {
             }
         }
 
-        // The loop has found only unchanged files within the target. A source's file may also have changed, or have its
-        // remaining name elsewhere.
+        // The remaining name of a file with hard links may also be outside the target, or the file may have changed.
+        // The comparison of paths finds neither, so look for such files by their inode numbers.
         if let Some(since) = since {
             let newer = missing.link_to_originals(client, since).await?;
             missing.leave_out_conflicts_with(&newer, journals, top, since).await?;
@@ -123,6 +126,7 @@ impl Missing {
             if self.links.contains_key(&source.ino) {
                 continue;
             }
+            // An inode has another number in a snapshot. `Ino::live` gives its number in the live tree.
             match client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
                     self.links.insert(source.ino, original.ino);
@@ -140,9 +144,9 @@ impl Missing {
 
     /// Leave out the copies that conflict with the `newer` files, which [`Missing::link_to_originals`] has returned.
     ///
-    /// Suppose that `app.db` and `app.db-wal` are both missing, so that the first check has let both come back. If
-    /// `app.db` comes back as a link to a file that has changed since, an old copy of its journal would damage it. So
-    /// the copies are checked again, as if the links existed already.
+    /// Suppose that `app.db` and `app.db-wal` are both missing from the target. [`Missing::of`] then sees no conflict,
+    /// and lets both come back. But if `app.db` comes back as a link to a file that has changed since the snapshot, the
+    /// old copy of its journal would damage it. So the copies are checked again, as if the links existed already.
     async fn leave_out_conflicts_with(
         &mut self,
         newer: &HashMap<Ino, Attributes>,
@@ -153,8 +157,8 @@ impl Missing {
         if newer.is_empty() {
             return Ok(());
         }
-        // A name that is linked to a newer file has new content. So if any other name comes back too, the result counts
-        // as a mix of old and new files.
+        // At least one name comes back as a link to new content. Unless that is the only name that comes back, the
+        // result counts as a mix of old and new files.
         self.is_mixed |= self.restored.len() > 1;
 
         let mut copies = Vec::new();

@@ -1,9 +1,11 @@
 //! Builds the restored tree below a hidden directory, with many commands in flight.
 //!
-//! The tree comes from archives or from a snapshot, and later becomes visible in one step at the *target* of the
-//! restore. An archive has a *member* for each name, and each member becomes a [task](super::tasks) that sends its
-//! commands. For example, an archive has the directory `d`, and then the file `d/f`. Both tasks start at once, but the
-//! second one waits until the first has learned the inode number of `d`.
+//! The tree comes from archives or from a snapshot. After the upload, one command makes it visible at the *target* of
+//! the restore. If the target exists, the hidden directory is inside it, and otherwise beside it.
+//!
+//! An archive has a *member* for each name, and each member becomes a [task](super::tasks) that sends its commands. For
+//! example, an archive has the directory `d`, and then the file `d/f`. Both tasks start at once, but the second one
+//! waits until the first has learned the inode number of `d`.
 //!
 //! The upload keeps all names that it has created in memory, and resolves paths only there. So members may come in any
 //! order, and no path in an archive can lead out of the hidden directory. A later member may replace an earlier name,
@@ -59,7 +61,7 @@ pub struct Top {
     pub mtime: Option<TimeChange>,
 }
 
-/// How much more an upload may create. With more, the step that makes the tree visible would be refused.
+/// How much more an upload may create. With more, the command that makes the tree visible would be refused.
 #[derive(Clone, Copy)]
 pub struct Headroom {
     /// The total size of the names directly in the target, which one log entry must move. Each name counts for its
@@ -67,13 +69,14 @@ pub struct Headroom {
     pub name_bytes: usize,
     /// The room in the quota of files. Each new name counts as one.
     pub files: u64,
-    /// The room in the quota of bytes.
+    /// The room in the quota of bytes. Quotas count a file with hard links once for each name.
     pub bytes: u64,
 }
 
 /// Fills the hidden directory. Call [`Upload::add`] for each item, [`Upload::end_archive`] after each archive, and
 /// [`Upload::finish`] after the last one.
 pub struct Upload {
+    /// Sends the commands that create and change the inodes.
     steps: StepSender,
     tasks: Tasks,
     /// All directories so far, including those that were removed again. The first one is the hidden directory.
@@ -106,8 +109,9 @@ struct Directory {
 /// Any inode that is no directory.
 struct File {
     ino: Created,
-    /// The number of the newest task that creates, completes or links this inode (see rule 3). It is set as soon as the
-    /// first such task has started.
+    /// The number of the newest task that creates, completes or links this inode. It is set as soon as the first such
+    /// task has started. For rule 3, waiting for this task is enough: [`Tasks::wait_for`] waits for all earlier tasks
+    /// too.
     last_task: u64,
     /// The size of its data, which counts for quotas.
     bytes: u64,
@@ -284,7 +288,8 @@ impl Upload {
     /// Take the quota and the expiry out of the attributes that the hidden directory gets, and return them for the
     /// target. On the hidden directory, the expiry could take effect before the tree is visible.
     ///
-    /// The modification time is returned too, because removing the hidden directory from the target changes that time.
+    /// The modification time is returned too, so that the caller can set it last. The hidden directory may be inside
+    /// the target, and removing it from there changes the target's time.
     fn take_top(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
@@ -294,8 +299,10 @@ impl Upload {
         Ok(Top { quota, expiry, mtime: changes.mtime })
     }
 
-    /// Start a task for each directory, which sets its attributes. The task first removes the directory's ephemeral
-    /// files, because the sessions that owned them are not restored. Returns the deadlines of all inodes that remain.
+    /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.
+    ///
+    /// Ephemeral files were uploaded like any other file, and later members may have linked to them or replaced them.
+    /// But the sessions that owned these files are not restored, so each task first removes those in its directory.
     async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
         let mut deadlines = HashMap::new();
         let mut unvisited = vec![TOP];
@@ -373,6 +380,8 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
+            // The saved deadline comes last (rule 5). Until then, `make_expiring` gives the file a deadline a year
+            // away, so that a snapshot that is taken meanwhile leaves the file out, like any file that expires.
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
@@ -509,7 +518,7 @@ impl Upload {
         let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
             // The headroom does not get back what the replaced child has used. From now on it would be too small, and
-            // could refuse a tree that fits. So leave the check to the step that makes the tree visible.
+            // could refuse a tree that fits. So leave the check to the command that makes the tree visible.
             self.headroom = None;
         }
         self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
