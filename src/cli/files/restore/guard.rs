@@ -4,8 +4,9 @@
 //! backup of `/app`. `keelfs restore app.tar --replace` would delete the whole tree, and put the entries of `/app` into
 //! the root. That is refused, with the command that the user probably means.
 //!
-//! A backup records its path with escaped bytes, as in `\xff`, and from the root of the whole tree even if its
-//! certificate was scoped. The paths that are strings in this file are escaped in the same way.
+//! A backup records the path of the saved directory. That path begins at the root of the whole tree, even if the backup
+//! was made with a scoped certificate, and its bytes are escaped, as in `\xff`. The paths that are strings in this file
+//! are escaped in the same way.
 
 use crate::archive::Start;
 use crate::backup::restore::bash_word;
@@ -26,6 +27,7 @@ pub async fn check(
     old_names: &[Name],
     start: Option<&Start>,
 ) -> ExitResult {
+    // An empty target has nothing to lose.
     let Some(first_old_name) = old_names.first() else { return Ok(()) };
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
 
@@ -52,13 +54,15 @@ pub async fn check(
         ));
     }
 
-    // The saved directory would replace one of its former ancestors. That is probably a mistake if the user has named
-    // no target, or if the backup seems to come from this tree. Only in the second case can `--force` override this.
+    // The saved directory would replace one of its former ancestors, as `/srv/app` would replace `/srv`. If the user
+    // has named no target, that is always refused. If the user has named the ancestor, it is refused only if the backup
+    // seems to come from this tree, and `--force` overrides the refusal.
     if let (Some(start), Some(subpath), Some(own_path)) = (start, subpath, own_path) {
         let cluster = remote.cluster().await?;
         // A cluster supersedes the one from which `keelfs recover` has made it.
         let is_of_this_cluster = cluster == start.cluster || lineage::supersedes(cluster, start.cluster);
-        // A backup of another cluster also seems to come from here if the target contains the first name of `subpath`.
+        // A backup of another cluster counts as from here if the target has the same layout: `/srv` contains `app`. Of
+        // a longer `subpath`, only the first name is compared.
         let first_name_of_subpath = subpath.split('/').next();
         let leads_to_saved = |name: &Name| first_name_of_subpath == Some(&name.as_bytes().escape_ascii().to_string());
         let is_from_here = is_of_this_cluster || old_names.iter().any(leads_to_saved);
@@ -72,8 +76,9 @@ pub async fn check(
         }
     }
 
-    // The default target, the root, is replaced only by a backup of the root. `--only` requires a named target, so for
-    // the default target, `start.path` is the same as `saved`.
+    // Only a backup of the root may replace the default target. A backup of a directory below the root was refused
+    // above. This refuses the rest: an archive of another program, or a backup of a directory that is not within the
+    // certificate's scope. `--only` need not be considered, because it requires a named target.
     if args.path.is_none() && start.is_none_or(|start| start.path != whole_target) {
         let archive = args.archive.display();
         refused(format!(

@@ -78,17 +78,22 @@ async fn run(
     let archives = sources.len();
     let mut signals = Signals::listen()?;
 
-    // After the restore, programs may still have the replaced files open. This filter selects those files, for a
-    // warning. If the backup was made of this same path and the target is missing, somebody may have deleted the target
-    // while it was in use. The filter then selects the directories that were deleted in the target's parent.
+    // A program that still has an old file open after the restore does not see the restored file. To warn of that,
+    // `warn_of_users` below asks the cluster which mounts use deleted files, and this filter says which files count:
+    //
+    // * If the target exists: all that was below the target.
+    // * If the target is missing although the backup was made of this path, somebody may have deleted the target while
+    //   it was in use. A deleted directory has no name, so the filter selects all directories that were deleted in the
+    //   target's parent.
     let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
 
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
-    // With `checks_limits`, the upload fails as soon as it exceeds a limit of the target, such as a quota. That would
-    // be wrong with several archives, because a later archive may delete the excess. With `--only` there is no such
-    // excess: just the files that remain at the end are uploaded.
+    // The limits of the target, such as a quota, are checked when the restored tree becomes visible. With
+    // `checks_limits`, the upload fails earlier: as soon as it exceeds a limit. That is right only if all uploaded
+    // files stay, whereas a later archive may delete the files of an earlier one. `--only` has read all archives in
+    // advance, and skips the files that would be deleted again.
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;
