@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 pub const NODE_UNIT: &str = "keelfs.service";
+/// When the machine shuts down, systemd stops this unit by running `keelfs systemd shutdown`, which ends the mounts.
 pub const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
 /// A reload runs all generators, and systemd allows them 90 seconds.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -22,8 +23,8 @@ pub fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
 
-/// Has systemd read `/etc/fstab` again, and run its generators. One of them is keelfs's, which orders units around the
-/// mounts.
+/// Makes systemd read `/etc/fstab` again, and run its generators, the programs that create units. The generator of
+/// keelfs orders units around the mounts.
 pub fn reload() -> ExitResult {
     programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
 }
@@ -36,7 +37,7 @@ pub fn disable_node() -> ExitResult {
     run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
 }
 
-/// Starts a timer now, and at each boot. That includes a reload of systemd, hence the longer time limit.
+/// Starts a timer now, and at each boot. `systemctl enable` also reloads systemd, hence the longer time limit.
 pub fn enable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
@@ -70,7 +71,7 @@ pub fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
-/// Has systemd mount a line of fstab, without waiting.
+/// Tells systemd to mount a line of fstab, without waiting.
 pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
@@ -84,8 +85,9 @@ pub fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }
 
-/// Whether systemd is stopping a unit other than [`SHUTDOWN_UNIT`], in which the caller runs. Units that are ordered to
-/// stop after the caller do not count: their jobs have the state `waiting`.
+/// Whether systemd is stopping a unit other than [`SHUTDOWN_UNIT`]. That unit is itself being stopped while its command
+/// calls this function. Units that are ordered to stop after it do not count either: their jobs have the state
+/// `waiting`.
 pub fn is_stopping_others() -> ExitResult<bool> {
     let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full"])?;
     Ok(jobs.lines().any(|job| {

@@ -37,7 +37,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 /// Number of lines of the mount's log that a warning quotes when the mount fails.
 const LOG_LINES: usize = 3;
 
-/// The mount's process.
+/// The mount's process, which is also called its *server*: it serves the kernel's requests.
 enum MountServer {
     /// The process was running already.
     Found(Daemon),
@@ -129,7 +129,8 @@ impl NodeMount {
         }
         match points::underneath(&self.path) {
             Ok(point) => point.close(),
-            // A dead mount may still cover the directory, and only root can reach below it.
+            // A dead mount still covers the directory, and only root can reach below a mount. Mount anyway: closing is
+            // only a precaution, and programs cannot write to the directory while it is covered.
             Err(why) if points::found(&self.path) == Found::Ours => tracing::info!("{why}"),
             Err(why) => return Err(why),
         }
@@ -184,9 +185,9 @@ impl NodeMount {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // `Ok` may also hide a kill, because a process that the node has only found has no known exit status.
-                // The kernel's table tells the cases apart: a killed process leaves its mount there. So if the mount is
-                // gone, a user has unmounted it.
+                // `Ok` has two causes: a user has unmounted the directory, or a process that the node has only found
+                // was killed, which the node cannot see from an exit status. The kernel's table of mounts tells the two
+                // apart, because a killed process leaves its mount in the table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());

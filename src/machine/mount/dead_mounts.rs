@@ -70,7 +70,8 @@ pub fn recorded_at(path: &Path) -> BTreeSet<Device> {
     records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
 
-/// The mounts that still run after a lazy unmount, although another mount has taken their path.
+/// The devices of the *replaced* mounts: each was unmounted lazily, and a new mount has taken its path, but its process
+/// still runs.
 pub fn replaced_devices() -> BTreeSet<Device> {
     let living = announced_devices();
     let mut records = records();
@@ -78,8 +79,8 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // The machine may still show a replaced mount elsewhere, as through a bind mount. Leave that mount out. Otherwise
-    // the caller, who looks for the users of these devices, would find the device in the table of every process.
+    // Leave out a replaced mount that the machine's table still has at another path, as through a bind mount. Nearly
+    // every process has that table, and so would be reported as a user of the mount.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
@@ -93,7 +94,7 @@ pub struct Search {
     /// The devices that have a record.
     recorded: BTreeSet<Device>,
     /// The devices of the mounts that count as living: they are announced, have answered, or have left a request
-    /// waiting.
+    /// waiting. A request to a dead mount does not wait, but fails at once.
     living: BTreeSet<Device>,
     /// The mount that this process serves. It gets no request, because a process that waits for an answer from itself
     /// could never be killed.
@@ -132,10 +133,14 @@ impl Search {
         self.has_dead_file(pid, files)
     }
 
-    /// Whether the process has a volume on a dead mount. If the machine's own table still has the dead mount, many
-    /// processes see it without having it as a volume. Such an entry *mirrors* that of the machine, and does not count.
+    /// Whether the process has a volume on a dead mount: an entry in the process's table of mounts that was made for
+    /// the process, as for a container.
+    ///
+    /// Until a dead mount is unmounted, the machine's table has it too, and so has every copy of that table. Such an
+    /// entry only *mirrors* the machine's entry, and is no volume.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
+        // The places at which the process `pid` sees the mount that the searching process serves.
         let entries_of_own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
             // Skip living mounts early, because the comparisons below are slow with hundreds of bind mounts.
@@ -143,7 +148,7 @@ impl Search {
                 continue;
             }
             // `is_dead` sends its request to `mount.link`, a path through `/proc/PID/root`. If that path passes through
-            // the mount that this process serves, its lookup would make this process wait for itself.
+            // one of `entries_of_own`, its lookup would make the searching process wait for itself.
             let lies_strictly_below = |own: &DeviceUse| mount.link.starts_with(&own.link) && mount.link != own.link;
             let is_behind_own = entries_of_own.iter().any(|own| lies_strictly_below(own));
             if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
@@ -155,7 +160,8 @@ impl Search {
 
     /// Whether one of these files of the process is on a dead mount.
     pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<DeviceUse>) -> bool {
-        // The files may be on any file system. Only a record shows that a device has belonged to a keelfs mount.
+        // A table of mounts says which entries are of keelfs, but a file shows only its device, which may be that of
+        // any file system. Only a record shows that the device has belonged to a keelfs mount.
         files.retain(|file| self.recorded.contains(&file.device));
         // Another file system may have got the device number since the record was written.
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))

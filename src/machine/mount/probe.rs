@@ -12,8 +12,9 @@ use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The requests that are still waiting, by path and device. A path gets its next request only after the last one was
-/// answered. Otherwise, during an outage, each request would leave one more thread waiting.
+/// The requests that are still waiting, by path and device. While a request waits, no second request is made for that
+/// path and device, and the mount counts as silent. Otherwise, during an outage, each call of [`health_on`] would leave
+/// one more thread waiting.
 static UNANSWERED: Mutex<BTreeSet<(PathBuf, Option<Device>)>> = Mutex::new(BTreeSet::new());
 
 /// What a request to a mount has shown.
@@ -59,7 +60,8 @@ pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     });
     match links {
         Some(Ok(1..)) => Health::Responds,
-        // An inode without a name has no links. Once the cluster has deleted the inode too, the mount replies ESTALE.
+        // A path can still lead to a deleted file, for example if the file is the source of a bind mount. The file then
+        // has no links. Once the cluster has deleted the file's inode too, the mount replies ESTALE.
         Some(Ok(0) | Err(Errno::STALE)) => Health::Deleted,
         Some(Err(Errno::NOTCONN)) => Health::Dead,
         Some(Err(Errno::IO)) => Health::Failed,
