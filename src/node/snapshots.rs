@@ -26,7 +26,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     let work = async {
         loop {
             until_next(POLL_INTERVAL).await;
-            // Only the leader has a cluster time.
+            // Only the leader can tell the cluster time between entries, so `None` means that this node does not lead.
             let Some(now) = replica.cluster_time() else {
                 full_since = None;
                 continue;
@@ -52,7 +52,8 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
     let schedules = replica.state().due_schedules(now);
     for schedule in schedules {
         if let Some(name) = name_at(&schedule, SystemTime::now()) {
-            // The verdict says whether the snapshot fits. It is a placeholder here, which the replica fills in.
+            // The verdict says whether memory and disks have room for the snapshot. This one is a placeholder:
+            // `Replica::propose` computes the real verdict before it appends the entry.
             let verdict = Verdict::default();
             propose(replica, SnapshotCommand::RunSchedule { schedule, name, verdict }).await;
         }
@@ -61,6 +62,8 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
 
 /// Make room on full disks, if scheduled snapshots keep deleted data.
 async fn delete_oldest(replica: &Replica) {
+    // The choice of snapshots depends on the size of the bodies that their deletion frees, which only the log knows.
+    // The choice may take long, and `compute` keeps it from delaying the node's other tasks.
     let body_length = |index| replica.body_length(index);
     let deletion = compute(|| replica.state().deletion_for_full_disks_with(&body_length));
     if let Some(command) = deletion {
