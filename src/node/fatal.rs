@@ -41,7 +41,8 @@ impl Fatal {
         log.on_failure(Box::new(move |error| fatal.report(ExitError::from(&*error))));
     }
 
-    /// Report the end of Raft. If the cause is a diverged state, also keep the directory `data` from starting again.
+    /// Report the end of Raft. If the cause is a state that has diverged from the majority's, also write a *mark* into
+    /// the data directory `data`: a file that makes every later start fail.
     pub(super) fn watch_replica(&self, replica: Replica, data: PathBuf) {
         let fatal = self.clone();
         tokio::spawn(async move {
@@ -51,7 +52,7 @@ impl Fatal {
             fatal.report(match failure {
                 ReplicaFailure::Storage(error) => ExitError::from(&*error),
                 ReplicaFailure::Diverged(why) => {
-                    // Writing the mark waits for the disk. Meanwhile, `compute` lets another thread run the tasks.
+                    // Writing the mark blocks this thread, so `compute` moves the node's other tasks to another thread.
                     crate::raft::compute(|| diverged::mark(&data, &why));
                     ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }

@@ -69,8 +69,8 @@ pub struct DataDirectory {
     pub instance: Uuid,
     /// The nodes to contact until the membership can be read from the log. At first the members that `init` was given.
     pub members: BTreeMap<NodeId, NodeAddress>,
-    /// In a new cluster, one node must write the first membership to the log. This is `false` only on that node, until
-    /// it has done so.
+    /// This node need not write the cluster's first membership to the log: it has done so, or that is the task of
+    /// another node. In a new cluster, it is the task of the founder with the lowest id.
     pub bootstrapped: bool,
     /// The cluster has removed this node. It may never take part again.
     pub removed: bool,
@@ -165,7 +165,8 @@ impl DataDirectory {
         // `init` writes 0 as the number of starts, and each start increments that number.
         let has_started = std::fs::read(&incarnation).is_ok_and(|number| number != b"0\n");
         if !has_started && !identity.exists() {
-            // Only an empty directory can be removed, so a log with entries stays, and so do the files beside it.
+            // `init` leaves the log empty, so a log with files in it belongs to a node that has run. `remove_dir` fails
+            // for such a log. Then nothing is deleted, and `check_unused` refuses the directory.
             let was_log_empty = std::fs::remove_dir(path.join("log")).is_ok();
             if was_log_empty {
                 // A file is written under the extension `new`, and then renamed.
@@ -358,9 +359,12 @@ impl DataDirectory {
         self.write_identity()
     }
 
-    /// Record the membership, for a start that cannot read it from the log. This node's own address stays as it is: the
-    /// founding members may know each other by different addresses. An invalid membership, or one without this node, is
-    /// ignored.
+    /// Record the membership, for a start that cannot read it from the log. An invalid membership, or one without this
+    /// node, is ignored.
+    ///
+    /// This node's own address stays as it is. Each founder got its own list of addresses at `init`, and only one list
+    /// became the first membership. So another address for this node in `members` does not show that the node has
+    /// moved. [`DataDirectory::record_move`] records a real move.
     pub fn record_members(&mut self, mut members: BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
         let Some(own_address) = self.address().cloned() else { return Ok(()) };
         if !members.contains_key(&self.node) {
@@ -411,8 +415,8 @@ impl DataDirectory {
     /// The command may be repeated, for example after an interruption. If the node has not run since the earlier
     /// attempt, the node keeps the cluster id that the earlier attempt has made.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
-        // The id of a recovered cluster contains the index at which the old log ended. The recovery itself appends one
-        // entry, so a log that reaches further shows that the node has run.
+        // An earlier attempt has made a cluster id that contains `recovered`, the index at which the old log ended. It
+        // may then have appended one entry. A log that goes beyond `recovered + 1` shows that the node has run since.
         let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
         // An earlier attempt has left this node as the only member. With more members, the cluster has been in use.
         let is_repeated = has_just_recovered && self.members.len() == 1;
@@ -458,9 +462,9 @@ fn check_members(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Resul
     }
 }
 
-/// Founding members must be numbered from 1 without gaps. The state machine assumes that an unused id below the highest
-/// one belongs to a removed node. So a cluster that was founded again from nodes 1 and 3 would reject node 2 as
-/// removed.
+/// Founding members must be numbered from 1 without gaps, because the state machine assumes that an unused id below the
+/// highest one belongs to a removed node. For example, a cluster founded by nodes 1 and 3 would reject node 2 as
+/// removed, although it has never been a member.
 fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
     match (1..).zip(members.keys()).find(|(number, member)| number != *member) {
         None => Ok(()),

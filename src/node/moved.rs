@@ -86,7 +86,8 @@ impl AddressWatcher {
         if !address.ip().is_loopback() && !self.allows_other_machines {
             return Err("nothing would be encrypted or authenticated; start the node with --tls".into());
         }
-        // IPv6 addresses are often public, so whether the node listens on them depends on whether it has a certificate.
+        // A node with a host name normally listens on IPv6 addresses too. But these are often public, and a node
+        // without a certificate accepts any caller. So such a node does that only if its name has no IPv4 address.
         let has_certificate = self.own.keys.is_some();
         let with_ipv6 = node_address.needs_ipv6(has_certificate).await;
         let listener = crate::net::listen(address, with_ipv6).await.map_err(|why| why.to_string())?;

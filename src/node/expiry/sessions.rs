@@ -1,24 +1,30 @@
 //! When the leader may end a session whose deadline has passed.
 //!
-//! A session has a deadline, which its client renews with each sign of life. The end of a session releases its locks,
-//! so a live client must not lose its session.
+//! A client renews its session with each sign of life. The session's deadline is its last renewal plus its *lifetime*:
+//! [`SESSION_TTL_NS`], unless the session has a lifetime of its own, chosen by its client or set by its delegation. The
+//! end of a session releases its locks, so a live client must not lose its session.
 //!
-//! Decision: a session ends only if its client could have renewed it. While there is no majority, no renewal is
-//! committed, but the leader's cluster time may continue, and pass all deadlines. So before it ends a session, the
-//! leader requires *steady* commits: entries must have been committed without a break for [`ALL_RENEWED_TIME`], or for
-//! the session's own lifetime if its client has chosen one. Cost: after a break, the locks of a dead mount are held for
-//! that much longer.
+//! Decision: a session ends only if its client could have renewed it. A passed deadline does not prove that:
+//!
+//! * During a *break*, a time without commits, no renewal is committed either. But the leader's cluster time may
+//!   continue, and pass all deadlines.
+//! * After a *downtime* of the whole cluster, cluster time jumps forward (`raft::members::downtime`), and may pass all
+//!   deadlines at once. [`Commits`] treats the jump like a break, and adds so much time that each client has the
+//!   default lifetime to return.
+//!
+//! So before it ends a session, the leader requires *steady* commits: entries must have been committed without a break
+//! for [`ALL_RENEWED_TIME`], or for the session's own lifetime if it has one. Cost: after a break, the locks of a dead
+//! mount are held for that much longer.
 //!
 //! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
 //! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is
-//! cut off for two minutes still has its locks afterwards, if nobody has waited for them. Cost: files that are deleted
-//! meanwhile keep their space, so there is no courtesy on full disks.
+//! cut off for two minutes still has its locks afterwards, if nobody has waited for them. Cost: a deleted file keeps
+//! its space until every mount has reported that it does not use the file, and a silent mount reports nothing. So full
+//! disks cancel the courtesy, except for idle mounts.
 //!
-//! A mount is *idle* while its session holds nothing. An idle mount relies on courtesy, and renews its session only
-//! once in [`IDLE_RENEWAL_INTERVAL`], which is longer than the lifetime of a session.
-//!
-//! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
-//! that: each client then has the full lifetime of a session to return.
+//! A mount is *idle* while its session holds nothing, such as a lock or a delegation. An idle mount renews its session
+//! only once in [`IDLE_RENEWAL_INTERVAL`]. That is longer than the default lifetime, so between two renewals the
+//! deadline passes, and only the courtesy keeps the session.
 
 use super::commits::Commits;
 use super::idle::IdleSessions;
@@ -55,8 +61,9 @@ impl SessionCheck<'_> {
 
     /// Whether this is the session of a mount that nobody waits for, and the disks allow courtesy.
     fn has_courtesy(&self, session: SessionId, renewed: ClusterTime) -> bool {
-        // On full disks, an idle mount would lose its session between two of its rare renewals. So it keeps its
-        // courtesy even then: while it is idle, and for one lifetime of a session afterwards.
+        // An idle mount needs its courtesy even on full disks, because it is often past its deadline although it lives.
+        // The deadline may thus have passed already when the mount stops being idle. So the mount keeps the courtesy
+        // for one more lifetime, in which it can renew its session.
         let lifetime = Duration::from_nanos(SESSION_TTL_NS);
         let last_seen_idle = self.idle.idle_until(session, renewed);
         let was_just_idle = last_seen_idle.is_some_and(|seen_at| self.now < seen_at + lifetime);
@@ -76,8 +83,9 @@ impl SessionCheck<'_> {
 
         // An idle mount may have been cut off just before its next renewal was due. Its courtesy begins only then.
         let silence_needed = courtesy + IDLE_RENEWAL_INTERVAL;
-        // An idle cluster commits nothing for up to `IDLE_SILENCE_MAX`, which looks like a break although renewals were
-        // possible. So that time is deducted.
+        // While all mounts are idle, the cluster may commit nothing although renewals are possible, and that looks like
+        // a break. The leader counts a silent mount as idle for up to `IDLE_SILENCE_MAX`, and then ticks every second
+        // again. So the steady commits may begin that much after the last renewal, and that time is deducted.
         let steady_time_needed = courtesy - IDLE_SILENCE_MAX;
         silence >= silence_needed && self.commits.are_steady_for(steady_time_needed, self.now)
     }
