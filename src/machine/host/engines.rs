@@ -182,9 +182,10 @@ impl Engine {
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
-            // The label alone does not show that a unit creates the container. podman-compose sets the label although
-            // no such unit exists. So the label counts only on the kinds of containers that Quadlet creates: those
-            // deleted by their stop, and those of a pod from a `.kube` file, which have a restart policy.
+            // The label alone does not show that a unit creates the container, so there are two more conditions:
+            // * The name is not `podman-compose@…`, which podman-compose sets although no such unit exists.
+            // * The container is of a kind that Quadlet creates: it is deleted by its stop, or it has a restart policy,
+            //   as those of a pod from a `.kube` file do.
             unit: label("PODMAN_SYSTEMD_UNIT")
                 .filter(|unit| !unit.starts_with("podman-compose@"))
                 .filter(|_| is_deleted_by_stop || has_restart_policy),
@@ -313,9 +314,11 @@ impl Container {
         Ok(())
     }
 
-    /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman. If that is more than
-    /// keelfs's own, a user has stopped the container too. This reads Docker's events, because the container's state
-    /// does not show a stop that is under way.
+    /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman.
+    ///
+    /// A user may stop a container while keelfs ends it, and keelfs must then not start it again. The container's state
+    /// does not show the user's stop. But Docker logs an event for each stop, so the caller can compare this count with
+    /// the number of its own stops.
     pub fn stops_since(&self, time: SystemTime) -> usize {
         if self.engine != Engine::Docker {
             return 0;

@@ -51,8 +51,9 @@ impl MountTable {
         let of_host = host.0.iter().filter(|mount| mount.device == device);
         let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
 
-        // A machine may have mounted its local file system twice, as is usual with btrfs. Then a process sees the local
-        // directory from above, although it has the keelfs mount too and nothing is wrong. That view does not count.
+        // A machine may have mounted its local file system twice, as is usual with btrfs: say at `/` and at `/pool`.
+        // keelfs hides `/srv/shared`, but not the same directory below `/pool`. A process with all mounts of the host
+        // then has a view from above, although it also has the keelfs mount. So `Above` counts only without that mount.
         let sees_mount = self.0.iter().any(|mount| mount.device == device);
         (view == LocalView::Inside || !sees_mount).then_some(view)
     }
@@ -94,8 +95,9 @@ impl MountTable {
         let is_copy_of = |original: &MountInfo| {
             original.root == entry.root && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
         };
-        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it. The kernel propagates an
-        // unmount through the parent of the unmounted mount, so the entry's parent must be linked too.
+        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it. To the kernel, unmounting
+        // `/srv/shared` is an event in the parent mount, such as `/`, and is repeated in the linked copies of that
+        // parent. So the entry's parent must be linked too.
         let gets_propagation = entry.is_linked && self.parent_of(entry).is_some_and(|parent| parent.is_linked);
         gets_propagation && of_host.iter().any(is_copy_of)
     }

@@ -51,9 +51,9 @@ impl Unit {
 
     /// Whether a restart could repeat work that is under way.
     ///
-    /// That is not so for a job that remains active after its command has ended (`RemainAfterExit=yes`). The active
-    /// state then stands for something that the command has set up. So the job should run again when a unit that it
-    /// requires is restarted.
+    /// A job with `RemainAfterExit=yes` stays active after its command has ended, and is then finished. Its active
+    /// state stands for something that the command has set up. When a unit that the job requires is restarted, the job
+    /// should set that up again, so keelfs does not keep systemd from repeating a finished job.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
@@ -178,7 +178,7 @@ pub fn abort(name: &str) -> ExitResult {
 
 /// Whether any unit of this machine has failed.
 pub fn has_any_failed() -> bool {
-    // This verb changes nothing. It succeeds if at least one unit that matches the pattern has failed.
+    // `is-failed` is only a question, although `order` runs it. It succeeds if at least one unit has failed.
     order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
 }
 

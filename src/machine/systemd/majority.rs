@@ -29,9 +29,13 @@ const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. If a majority remains without the node, this returns the node's
-/// notice, which the caller must close after the node has ended. `None`: the notice is closed already, or could not be
-/// opened.
+/// Wait until no other shutdown needs this node. The caller then stops the node. There are three cases:
+///
+/// * A majority remains without this node. This returns the node's notice at once, and the caller must close it after
+///   the node has ended.
+/// * The majority needs this node, or the check has failed. No session can be closed without a majority, so this waits
+///   for the mounts, closes the notice while the node still runs, and returns `None`.
+/// * The notice cannot be opened. This returns `None` at once.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     let notice = remote.proxy(&Notice::Node(node).purpose());
     // Opening the session publishes the notice. The requests below use the same session.
@@ -60,14 +64,17 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
 
 /// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
-    // Read the notices before asking the nodes, so that a node that stops meanwhile is not counted as staying. A node
-    // that the majority can spare closes its notice only after the node has ended. So if that notice is already
-    // missing from `notices`, the node does not respond below either.
+    // Read the notices before asking the nodes. In the other order, this could happen:
+    //
+    // 1. Node 2 responds, and is ready.
+    // 2. Node 2 ends, and its machine then closes its notice.
+    // 3. This function finds no notice of node 2, and counts on a node that has ended.
     let notices = all_notices(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;
-    // A node counts as leaving only if it has a `Notice::Node`. If just the services of its machine are stopping, that
-    // node will make this same check later, and will stay if it is needed.
+    // `Readiness` does not count a node that is `shutting_down`, which a report says as soon as the node's machine has
+    // begun to shut down. Here only a `Notice::Node` counts. A node without one has yet to make this same check, and
+    // will stay if it is needed.
     for report in &mut reports {
         report.shutting_down = notices.contains(&Notice::Node(report.id));
     }

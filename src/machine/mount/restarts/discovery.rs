@@ -44,10 +44,10 @@ pub struct Discovery<'a> {
     pub devices: BTreeSet<Device>,
     /// The lines of fstab that bind a directory of this mount elsewhere.
     pub binds: &'a [FstabLine],
-    /// When the live mount became available to containers, as time since the boot: all of `binds`, if there are any,
-    /// showed the live mount, or the wait for them ended. `None`: the wait continues.
+    /// From when on a container that starts should get the live mount, as time since the boot. A new mount waits until
+    /// all of `binds` show it, but only for a limited time. This is when that wait ended. `None`: it has not ended.
     pub binds_back_at: Option<Duration>,
-    /// The mount is new, or has just had an outage.
+    /// The mount is *settling*: it is new, or has just had an outage.
     pub is_settling: bool,
     /// The workloads with a process that the mount has fenced, and what each has lost.
     pub fenced: BTreeMap<Workload, Harm>,
@@ -131,7 +131,8 @@ impl Discovery<'_> {
         let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
         let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
         let has_old_namespace = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
-        // A service is a workload only if the administrator has listed it as a user of the mount.
+        // A service needs no volume to count as a user. It is a workload only because the administrator has listed it
+        // in `/etc/keelfs/containers`.
         let may_use_mount = !volumes.is_empty() || !providers.is_empty() || workload.unit().is_some();
 
         let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
@@ -143,16 +144,16 @@ impl Discovery<'_> {
             None if workload.is_paused() => return None,
             None if self.has_deleted_volume(pid) => SubjectState::Faulty(Fault::DeletedVolume),
             None if since_boot() >= began + STABLE_TIME => SubjectState::Works,
-            // While a container starts, it still has the mounts of the host, which would pass for its volumes. So a
-            // young container with unknown volumes is ignored for now.
+            // While a container starts, it still has the mounts of the host, which would pass for its volumes, and so
+            // give it a wrong key. So a young container is ignored for now if its key is new and consists of volumes.
             None if matches!(key, SubjectKey::Volumes(_)) && !self.histories.contains_key(&key) => return None,
             None => SubjectState::Young,
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
         // The owner can forbid restarts by a label, which only the engine knows. So a container whose engine has not
-        // answered is never ended. If no engine has listed a container, there are two signs of a missing answer: a
-        // request has failed, or `key_of` has found that the container belongs to an engine all the same.
+        // answered is never ended. But a container that no engine has listed may also belong to neither engine, as one
+        // of Kubernetes may. It lacks an answer only if a request has failed, or if its key names an engine.
         let is_unlisted_container = container.is_none() && workload.unit().is_none();
         let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
         if is_unlisted_container && lacks_answer {
@@ -207,14 +208,16 @@ impl Discovery<'_> {
         let sees_local_directory = match table.local_view(self.device) {
             // Its volume is that local directory, or is in it.
             Some(LocalView::Inside) => true,
-            // Its volume is a directory above the mount point. Such a volume never shows the mount, unless the bind is
-            // recursive. So this is a fault only if the workload may have missed the mount by starting too early.
+            // Its volume is a directory above the mount point, such as `/srv`. A workload that started before the mount
+            // may have missed it, and a restart can help. One that started later lacks the mount because its volume
+            // leaves out the mounts below `/srv`. That is how the owner has set it up, and no fault.
             Some(LocalView::Above) => is_older_than_mount,
             None => false,
         };
         let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
 
-        // Find the processes that hold a dead mount. Listing their files takes long, so do it only for a suspect.
+        // Find the processes that hold a dead mount. Listing their files takes long, so do it only if there is a sign
+        // of a dead mount: a wrong volume, a settling mount, or a workload that has not worked since a mount failed.
         let is_suspect = has_wrong_volume || self.is_settling || self.histories.get(key) == Some(&History::Awaited);
         let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
         affected.retain(|pid| search.holds_dead_mount(*pid));
@@ -368,6 +371,8 @@ impl Discovery<'_> {
         inventory: &Inventory,
         are_units_known: bool,
     ) -> Option<SubjectState> {
+        // A container that vanished with the former mount is missed for `SUCCESSOR_TIME`. The histories have no times,
+        // so that time counts from when the live mount became available.
         let is_mount_recent =
             self.binds_back_at.is_none_or(|back_at| since_boot().saturating_sub(back_at) < SUCCESSOR_TIME);
         match key {
@@ -385,8 +390,8 @@ impl Discovery<'_> {
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
             // The remaining keys are those of containers that their engine does not start again, such as tasks of
-            // Swarm. Such a container may end at any time. If it has vanished without a failure of the mount, forget
-            // it.
+            // Swarm. Such a container may end at any time. One that ran on the former mount has inherited the history
+            // `Awaited`. So `Runs` shows that the container has not vanished with that mount, and it is forgotten.
             _ if history == History::Runs => None,
             SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
             SubjectKey::SwarmService(service) => {

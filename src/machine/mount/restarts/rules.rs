@@ -8,9 +8,9 @@
 //! history says that the container ran on the former mount, it is started. Without a history, the error may be months
 //! old, so it is only reported. Wherever the facts leave a doubt, the rules report and change nothing.
 //!
-//! keelfs starts a subject only if its owner has set a restart policy, and there is evidence that it should run now.
-//! For a container, only a history is such evidence, because the engines keep an error for ever. For a unit, a failed
-//! start in the journal of this boot is evidence too.
+//! keelfs starts a subject only if its policy is [`Policy::Restart`], and there is evidence that it should run now. For
+//! a container, only a history is such evidence. A failed start is not, because the engines keep its error for ever.
+//! For a unit, a failed start is evidence too, because it is looked up in the journal of this boot only.
 
 use crate::fs::Harm;
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ pub struct Facts {
     pub may_end: bool,
     /// How often keelfs has started the subject since it last worked.
     pub starts: u32,
-    /// The mount is new, or has just had an outage.
+    /// The mount is *settling*: it is new, or has just had an outage. A subject that fails now counts as a victim.
     pub is_settling: bool,
 }
 
@@ -116,8 +116,8 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// If `keelfs status` names the subject as restarting, keep that report. The subject may be in a crash loop, so a
-    /// brief run does not show that the problem is over.
+    /// Add no report. But if the last check has reported that the subject's supervisor is restarting it, repeat that
+    /// report: a subject in a crash loop runs briefly between its restarts, so the problem may not be over.
     KeepReport,
     /// Have `keelfs status` name the subject. The following actions do that too.
     Report,
@@ -140,8 +140,8 @@ impl Action {
 pub fn decide(facts: Facts) -> (Action, Option<History>) {
     use History::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
     let Facts { state, policy, history, starts, is_settling, .. } = facts;
-    // The subject should run, but has not been seen to work since a failure.
-    let is_awaited = matches!(history, Some(Awaited | BeforeBoot | Ended | GivenUp));
+    // With each of these histories, the subject should run, but has not been seen to work since a failure.
+    let has_yet_to_recover = matches!(history, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
     // Without a restart policy, a subject should stay down if the owner has just removed the policy, if keelfs has
     // given up on it, or if the machine has booted since it ran.
@@ -154,18 +154,20 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
     };
 
     match state {
-        // The subject runs, or may run. After a failure, it stays awaited until it has worked for a while.
+        // The subject runs, or may run. It has not recovered while it is young, nor while the mount is settling,
+        // because the failure of the mount may still bring it down in that time.
         SubjectState::Unknown => (Action::Nothing, history.or(Some(Runs))),
-        SubjectState::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
-        SubjectState::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
+        SubjectState::Works if has_yet_to_recover && is_settling => (Action::Nothing, Some(Awaited)),
+        SubjectState::Young if has_yet_to_recover => (Action::KeepReport, Some(Awaited)),
         SubjectState::Works | SubjectState::Young => (Action::Nothing, Some(Runs)),
         SubjectState::Faulty(fault) => decide_on_fault(fault, facts),
-        SubjectState::Changing if is_awaited => (Action::Report, history),
+        SubjectState::Changing if has_yet_to_recover => (Action::Report, history),
         SubjectState::Changing => (Action::Nothing, history),
 
-        // A unit has failed. It is started only if the mount may be the cause: the unit has not worked since a failure
-        // of the mount, or the mount is new or has just had an outage, and the unit had not failed by itself before.
-        SubjectState::Failed if is_awaited || (is_settling && history != Some(Unrelated)) => {
+        // A unit has failed. It is started only in the two cases in which the mount may be the cause:
+        // * The unit has not worked since a failure of the mount.
+        // * The mount is settling, and the unit had not already failed by itself.
+        SubjectState::Failed if has_yet_to_recover || (is_settling && history != Some(Unrelated)) => {
             start_at_most(UNIT_STARTS_MAX, Awaited)
         }
         SubjectState::Failed | SubjectState::Reset => (Action::Nothing, Some(Unrelated)),
@@ -178,7 +180,7 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
         SubjectState::NotStarted if has_policy && history.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
         // Without a history, the failed start may be months old.
         SubjectState::NotStarted if has_policy => (Action::Report, None),
-        SubjectState::NotStarted | SubjectState::Crashed if is_awaited => (Action::Report, history),
+        SubjectState::NotStarted | SubjectState::Crashed if has_yet_to_recover => (Action::Report, history),
         SubjectState::NotStarted | SubjectState::Crashed | SubjectState::Stopped => (Action::Nothing, None),
     }
 }
@@ -201,7 +203,8 @@ fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
         // A lost lock or lost changes suggest that a partition has cut this machine off. The supervisor then usually
         // starts the successor on another machine, so this mount awaits none.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
-        // keelfs never starts these containers itself, so their history stays as it is.
+        // keelfs never starts these containers itself, and its own stop or kill is no reason to await a successor. A
+        // successor is awaited only if the history says so already, as after a dead mount.
         (_, Policy::Supervised | Policy::Disposable) => facts.history,
         // Keep in mind that keelfs has ended the subject, and still has to start it.
         _ if facts.history == Some(History::Ended) => facts.history,

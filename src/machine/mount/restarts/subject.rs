@@ -4,6 +4,9 @@
 //! The way depends on who supervises the subject. systemd restarts a service. A plain container is stopped and started
 //! through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and its supervisor
 //! creates a successor.
+//!
+//! A *job* is a unit that is meant to run only once, and a *daemon* is a unit that is meant to keep running. A restart
+//! would repeat the work of a job, so keelfs aborts a job instead, unless a daemon requires it.
 
 use super::rules::{Action, Fault, Policy, SubjectState};
 use crate::machine::console::shell_word;
@@ -103,9 +106,9 @@ impl Subject {
 
     /// Has systemd restart a unit, together with the units that depend on it.
     fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<EndOutcome> {
-        // When the unit is killed, systemd stops the units that are bound to it. So find the running dependents, and
-        // abort the jobs among them, before the kill. The kill must happen even if this step fails, so its error is
-        // returned only afterwards.
+        // Find the running dependents first, and abort the jobs among them. After a kill it could be too late: systemd
+        // then stops the units that are bound to this one, and they would no longer be found as running. The kill must
+        // happen even if this step fails, so its error is returned only afterwards.
         let dependents = abort_dependent_jobs(unit);
         // `try-restart` restarts only units that run. After the kill the unit may be down, so it needs `restart`.
         let verb = if action == Action::Stop {
@@ -129,15 +132,16 @@ impl Subject {
             container.kill()?;
         }
 
-        // Docker records each stop of the container, but a kill does not count. A stop besides ours was the owner's.
+        // The owner may have run `docker stop` meanwhile, and then wants the container to stay down. Docker's count of
+        // stops includes our own stop, but not our kill.
         let own_stops = usize::from(is_stop);
         if container.stops_since(begun) > own_stops {
             return Ok(EndOutcome::ByOwner);
         }
 
-        // A named volume stays on the dead mount until the last container that uses it has ended, and other containers
-        // may be ending right now. A container that has such a volume, or a namespace of another container, is
-        // therefore not started here, but by the next check. A container that keelfs may not start stays down.
+        // Other containers may be ending right now, and this container may have to wait for them: it may share a
+        // namespace of theirs, or a named volume, which stays on the dead mount until its last user has ended. Such a
+        // container is started by the next check. A container whose policy is not `Restart` is not started at all.
         if container.needs_others || self.policy != Policy::Restart {
             return Ok(EndOutcome::Ended);
         }
@@ -210,8 +214,8 @@ struct Dependents {
 }
 
 /// Aborts the running jobs that depend on this unit, because systemd would pass a restart on to them, and so repeat
-/// their work. A *job* is a unit that is meant to run only once, and a *daemon* is meant to keep running.
-/// A job that a daemon requires is not aborted, but restarted like the other dependents.
+/// their work. A job that a daemon requires is restarted like the other dependents, because its abort would stop the
+/// daemon too.
 fn abort_dependent_jobs(name: &str) -> ExitResult<Dependents> {
     let mut aborted_jobs = Vec::new();
     let mut to_restart = Vec::new();
