@@ -8,6 +8,9 @@
 //! Some databases are one file, with the journal beside it. Others are a directory, in which the journal has a fixed
 //! name, such as PostgreSQL's `pg_wal`. Such a database counts as existing if a certain name beside the journal exists,
 //! its *marker*. The marker of `pg_wal` is `PG_VERSION`.
+//!
+//! The journal directories `wal` and `appendonlydir` have no such name beside them, and are their own markers. That is
+//! only a guess, because an ordinary directory may be called `wal` too.
 
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, LogIndex};
@@ -22,7 +25,7 @@ const INDEX_SUFFIX: &str = "-shm";
 /// Which names count as journals, for the databases that are directories.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum JournalNames {
-    /// Also `wal` and `appendonlydir`. These have no other name as their marker, and may be ordinary directories.
+    /// Also `wal` and `appendonlydir`, which are their own markers, and may be ordinary directories.
     All,
     /// Only the names whose marker is another name, which proves that they belong to a database.
     Certain,
