@@ -35,7 +35,8 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
         let broken_chain = match verdicts.last() {
             Some(last) if last.error.is_some() => Some("it continues an archive that cannot be restored".into()),
             Some(last) => misplaced_after(last.start.as_ref(), verdict.start.as_ref()),
-            // The text from `misplaced_as_first` is advice for a restore, so it is replaced.
+            // The first archive must be a full backup. The message of `misplaced_as_first` advises an option of the
+            // restore, which would not help here.
             None => misplaced_as_first(verdict.start.as_ref()).map(|_| "its full backup is missing".into()),
         };
         verdict.error = verdict.error.or(broken_chain);

@@ -38,12 +38,15 @@ pub struct RestoredName {
 
 /// Finds out whether a file of a snapshot equals the live file at its path.
 ///
-/// Usually the live file is the same inode, and it is enough to see whether that inode has changed. But an earlier
-/// restore may have put an equal copy at the path, which has another inode number. So a node computes a *fingerprint*
-/// for each inode that differs between the two trees: a hash that is the same for a file and its copy.
+/// The two files are equal in two cases:
+///
+/// * They are the same inode, and no entry has changed that inode since the snapshot. Their attributes show that.
+/// * The live file is an equal copy with another inode number, as an earlier restore makes it. To detect that, a node
+///   lists the inodes that differ between the two trees, each with a *fingerprint*: a hash that is the same for a file
+///   and its copy.
 #[derive(Default)]
 pub struct ChangeDetector {
-    // Both maps are by the path from the top of the compared trees.
+    // Both maps are by the path from the top of the compared trees, and have only the inodes that the node has listed.
     old_fingerprints: HashMap<Vec<u8>, u128>,
     live_fingerprints: HashMap<Vec<u8>, u128>,
 }

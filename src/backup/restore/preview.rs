@@ -70,15 +70,15 @@ impl Preview {
 
     fn add_member(&mut self, mut member: Member) -> Result<(), Failed> {
         let path = std::mem::take(&mut member.path);
-        let kind = member.kind.clone();
+        let kind_with_names = member.kind.clone();
         match &mut member.kind {
             MemberKind::File(_) => self.open = Some(OpenFile { path: path.clone(), hash: Box::default() }),
-            // In an incremental backup, a directory lists all its names. The tree applies that list from `kind`, so the
-            // stored member need not keep it in memory.
+            // In an incremental backup, a directory lists all its names, and `tree.add` deletes the entries that the
+            // list lacks. The list is not needed after that, so the stored member does not keep it in memory.
             MemberKind::Directory { names } => *names = None,
             _ => {}
         }
-        self.tree.add(path, &kind, HashedMember { member: Arc::new(member), hash: 0 })
+        self.tree.add(path, &kind_with_names, HashedMember { member: Arc::new(member), hash: 0 })
     }
 
     /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
@@ -144,8 +144,8 @@ impl HashedMember {
             }
             MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
             MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
-            // A directory and a FIFO have nothing more to compare. A `Link` does not occur, because the tree stores the
-            // member of the linked file in its place.
+            // A directory and a FIFO have nothing more to compare. A `Link` does not occur: for a hard link,
+            // `MemberTree` stores the member of the linked file.
             MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
         })
     }
@@ -170,7 +170,7 @@ async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Resul
     Ok(Some(hash.digest128()))
 }
 
-/// The kind of inode that a member becomes. The tree holds no `Link`, so the answer for that kind does not matter.
+/// The kind of inode that a member becomes. [`MemberTree`] stores no `Link`, so the result for that does not matter.
 fn kind_of(kind: &MemberKind) -> FileKind {
     match kind {
         MemberKind::File(_) | MemberKind::Link { .. } => FileKind::File,

@@ -76,7 +76,8 @@ pub struct Restore {
     /// If the source is a database file: its journal in the snapshot, such as `app.db-wal`. The journal is not restored
     /// with the file, so the user gets a warning.
     journal: Option<TreePath>,
-    /// Selects the replaced and deleted files that programs may still have open instead of the restored ones.
+    /// A program that has a replaced or deleted file open does not see the restored one. This filter selects such
+    /// files, so that the caller can ask which mounts still use them, and warn the user.
     pub deleted_files_filter: DeletedFilesFilter,
 }
 
@@ -131,9 +132,9 @@ impl Snapshot {
         let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
         let mut plan = None;
         if source.kind == FileKind::Directory && !keeps_file {
-            // The target gets the quota and the expiry of the source, as from a backup.
-            let is_backup = true;
-            plan = Some(Plan::new(&live, to, is_backup).await?);
+            // Like a backup, a snapshot records the quota and the expiry of the source, so the target gets both.
+            let is_like_backup = true;
+            plan = Some(Plan::new(&live, to, is_like_backup).await?);
         }
 
         // A restore of the missing names needs none of these checks. It replaces nothing, and it leaves out the names
@@ -159,7 +160,8 @@ impl Snapshot {
             missing = Some(Missing::of(&names, target).await.map_err(failed)?);
         }
 
-        // Programs may still use what is at the target now, or the inode that the source had in the live tree.
+        // Programs may still use what is at the target now, or the inode that the source had in the live tree. `within`
+        // selects an inode with everything that is or was below it.
         let mut deleted_files_filter =
             plan.as_ref().map(|plan| plan.deleted_files_filter(is_return)).unwrap_or_default();
         if let Some(found) = found {
@@ -283,8 +285,9 @@ impl Restore {
 
     async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
-        // The upload can fail early if it exceeds a quota, but that check assumes that the uploaded tree becomes the
-        // whole content of the target. This is not so if missing names are added to an existing target.
+        // To save useless work, the upload can stop as soon as it exceeds a quota. But that check assumes that the
+        // uploaded tree becomes the whole content of the target, which is wrong if missing names are added to an
+        // existing target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
         let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
@@ -449,7 +452,10 @@ async fn check_journals(
     options: &OptionNames,
 ) -> Result {
     let mut journals = Journals::new(live);
+    // Some databases are directories. No source of any kind may go to or below their journal, such as `pg_wal`.
+    // `Certain` ignores names such as `wal`, which may be ordinary directories.
     let mut conflict = journals.conflict_of_directory(to, JournalNames::Certain).await?;
+    // Other databases are one file, with a journal such as `app.db-wal` beside it.
     if conflict.is_none() && source.kind == FileKind::File {
         conflict = journals.conflict_of_file(to, since.unwrap_or(LogIndex(0))).await?;
     }

@@ -17,8 +17,8 @@ use crate::proxy::ask::Copied;
 use bytes::Bytes;
 use std::time::UNIX_EPOCH;
 
-/// The expiry that a backup stores for an ephemeral inode: the earliest possible time. A copy belongs to no session, so
-/// it counts as expired.
+/// The expiry by which a backup marks an ephemeral inode: the earliest possible time. Such an inode ends with the
+/// session that owns it, and sessions are not restored. So a restore leaves out the files with this mark.
 pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 /// Sends the commands of a restore.
@@ -50,8 +50,8 @@ impl StepSender {
             return self.client.execute(Command::Restore(step), data).await;
         }
 
-        // The ordinary commands cannot set the owner and the times. So the first command creates the inode without any
-        // permissions, and a second command sets all attributes, including the mode.
+        // The ordinary commands that create an inode take neither an owner nor times. So a second command sets all
+        // attributes. Until then the inode has the mode 0, which gives no user access to it.
         let command = if node == NewNode::File {
             let only_if_missing = Expected::Version(LogIndex(0));
             Command::Put { parent, name, expected: only_if_missing, expiry: ExpiryChange::Keep, mode: 0, length }
@@ -65,9 +65,10 @@ impl StepSender {
 
     /// As [`StepSender::make`], for an inode that is to expire.
     ///
-    /// The inode gets its real deadline only at the end of the restore. Snapshots leave out inodes with a deadline, and
-    /// a snapshot that is taken during the restore must not keep the data of this inode either. So the inode gets a
-    /// provisional deadline, a year away, before it gets its data.
+    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
+    /// But snapshots leave out only inodes that have a deadline, so a snapshot that is taken during the restore would
+    /// show this inode. To keep its data out of such a snapshot, the inode first gets a provisional deadline, a year
+    /// away, and only then its data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -138,8 +139,9 @@ impl StepSender {
                 // Setting an access list would otherwise clear the setgid bit of the restored mode.
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => {
-                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. Only
-                    // the command for `user.keelfs.cas` has a body, and no inode stores that attribute.
+                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. The
+                    // body can be dropped: only `user.keelfs.cas` yields one, and that attribute is never stored, so it
+                    // is never saved either.
                     let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
                     command
                 }
@@ -185,7 +187,8 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
     }
 }
 
-/// Whether this expiry is a time that has passed. [`EPHEMERAL`] does not count, because it only marks a file.
+/// Whether this expiry is a time that has passed, so that the restored file will be deleted again at once. This is
+/// false for [`EPHEMERAL`], because a file with that mark is left out of the restored tree.
 pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
