@@ -41,9 +41,13 @@ pub struct Mount {
 }
 
 /// A local path in a mount of keelfs, split into a directory that exists and the names below that directory.
+///
+/// For example, `/srv/shared/app/log` has the directory `app` and the rest `log`, whether or not `log` exists. If `app`
+/// is missing too, the directory is the mount point, and the rest is `app/log`. Only an [alias](MountedPath::is_alias)
+/// is not split: it has no rest, and its `directory` is the file to which the whole path leads.
 pub struct MountedPath {
     pub mount: Mount,
-    /// The last existing directory of the path, relative to the mount point. Empty for the mount point itself.
+    /// Relative to the mount point. Empty for the mount point itself.
     directory: PathBuf,
     /// The inode of `directory`. If another machine has moved the directory, the kernel may still give its old path
     /// (V14 in SEMANTICS.md). A caller can detect that by looking up the path in the cluster, and comparing the inodes.
@@ -122,11 +126,11 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let exists = itself.is_some();
     let (mut directory, mut rest) = last_directory(&local)?;
 
-    // If the path ends in `link/` or in a mount point, its last name is not the file's name in the tree. Then the file
-    // itself takes the place of the directory. A trailing slash makes the kernel follow a link, so such a path is a
-    // link only without its slash.
+    // The kernel follows a link that has a slash after it. So `link/` is no link to the kernel, although `link` is one.
     let without_slash = local.components().as_path();
     let has_slash_after_link = !local.is_symlink() && without_slash.is_symlink();
+    // The path is an alias if it ends in `link/`, or in a mount point, which is in another mount than its directory. In
+    // both cases the last name is not the file's name in the tree, so the split is undone.
     if let Some(itself) = itself
         && (has_slash_after_link || mount_id(&itself) != mount_id(&directory))
     {
@@ -181,8 +185,11 @@ pub fn local_path(path: &TreePath) -> Option<PathBuf> {
 
     let mut candidates = mounts.iter().filter_map(|mount| mount.local_path_of(path)).take(CANDIDATES_MAX);
     // A candidate may lead elsewhere, as when another mount covers it. So it must map back to the same path of the
-    // tree, and only its last name may be missing.
-    let leads_back = |found: MountedPath| found.rest.iter().count() <= 1 && found.whole().as_ref() == Some(path);
+    // tree. The file need not exist, because the user may want to create it, but its directory must.
+    let leads_back = |found: MountedPath| {
+        let has_directory = found.rest.iter().count() <= 1;
+        has_directory && found.whole().as_ref() == Some(path)
+    };
     candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_back))
 }
 

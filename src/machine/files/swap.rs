@@ -1,7 +1,10 @@
 //! The compare-and-swap with which `keelfs update` stores the new content of a file, through a mount.
 //!
-//! It has two halves. The preparation may take long, but changes nothing that others see: for example, it *stages* a
-//! large content, which means that it hands the content to the mount in parts. Then one last step makes the change,
+//! A mount takes some extended attributes as commands. For example, setting `keelfs.cas` to `41`, a newline and a
+//! content replaces the content of the file, if the file still has the version 41.
+//!
+//! A swap has two halves. The preparation may take long, but changes nothing that others see: for example, it *stages*
+//! a large content, which means that it hands the content to the mount in parts. Then one last step makes the change,
 //! and fails if the file has changed since it was read.
 //!
 //! A signal must not end the update in the middle of a change, or the user would not learn the outcome. Because of the
@@ -23,10 +26,11 @@ const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
 
 /// The last step of a prepared compare-and-swap.
 pub enum Swap {
-    /// Set this attribute. The step goes by path, so it fails if another file has taken the name.
+    /// Set this attribute, whose value has the expected version. The attribute is set by path, and not on the open
+    /// file. So if another file has taken the name, the version of that file is compared, and the step fails.
     Attribute { name: &'static str, value: Vec<u8> },
-    /// Give this new file its first name. With the name, the file may inherit the expiry of its directory, which is
-    /// removed again if `is_permanent`.
+    /// Give this new file its first name, which fails if another file has got that name meanwhile. With the name, the
+    /// file may inherit the expiry of its directory, which is removed again if `is_permanent`.
     Link { file: File, is_permanent: bool },
     /// Rename a new file, the *draft*, over the old one, as `keelfs update --rename` does.
     Rename(Draft),

@@ -80,8 +80,8 @@ pub fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
-/// Picks [`lines`] from the text of fstab. `mount_of_node` is the mount point that this machine's node mounts by
-/// itself. It has no line in fstab, but may be the source of bind mounts.
+/// Picks [`lines`] from the text of fstab. If this machine runs a node that mounts the tree, `mount_of_node` is that
+/// mount point. The node needs no line in fstab for its mount, but bind mounts in fstab may have their source there.
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<FstabLine> {
     let (mut binds, mut mounts): (Vec<_>, Vec<_>) =
         text.lines().filter_map(FstabLine::parse).partition(FstabLine::is_bind);

@@ -5,6 +5,9 @@
 //!
 //! The kernel's table of mounts does not say which cluster and directory a mount shows, and asking a mount may block.
 //! So the process of each mount *announces* that: it holds an abstract Unix socket named `keelfs/DEVICE/DIRECTORY`.
+//! `DIRECTORY` consists of hashes of the cluster's id and of the mounted path. `DEVICE` is the mount's device number,
+//! such as `0:52`, by which other processes find the mount point in the kernel's table.
+//!
 //! Nobody sends to the socket. Other processes only read its name in `/proc/net/unix`. The socket vanishes with its
 //! process, so it also shows that the mount's process runs.
 //!

@@ -4,11 +4,15 @@
 //! limits like those of NFS, and there are two orders:
 //!
 //! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
-//! * A mount beside a node appears [at once](MountRequest::at_once). Programs that use it wait in the kernel until the
-//!   cluster responds, instead of finding a directory without a mount.
+//! * A mount *beside a node*, which the node starts for `keelfs serve --mount`, appears
+//!   [at once](MountRequest::at_once). Programs that use it wait in the kernel until the cluster responds, instead of
+//!   finding a directory without a mount.
 //!
 //! So creating the mount in the kernel and serving it are separate steps; in between, the mount is [`Unserved`].
-//! The *parent* is the process that has started this one. The parent may wait for reports on the progress.
+//!
+//! The *parent* is the process that has started this one, such as the helper of mount(8), or a node. The parent may
+//! wait for reports: why there is no mount yet, and finally that the mount exists. This process is in the *foreground*
+//! while the parent waits, and in the *background* afterwards.
 
 use super::dead_mounts::{self, RECORDS};
 use super::guard::MountPoint;
@@ -306,8 +310,10 @@ impl Retries<'_> {
     /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
     /// parent, unless the last attempt has failed for the same reason.
     fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
-        // A certificate that is not valid now may become valid when the clock is corrected. But a short wait in the
-        // foreground suggests a user at a terminal, who must learn at once that the certificate has expired.
+        // A certificate may be refused for its dates only because a clock is wrong, as after a boot without a clock
+        // battery. So such an error counts as temporary, with one exception. "Expired" usually means just that, unlike
+        // "not valid yet", and a user at a terminal must learn of it at once. Such a user is assumed if the parent
+        // waits until the last attempt, and the time limit is short.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
         let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);
@@ -375,11 +381,12 @@ impl Cluster<'_> {
         }
     }
 
-    /// The tree for a mount beside a node, without any response of the cluster. `None` for other mounts.
+    /// The tree for a mount of the root beside a node, without any response of the cluster. `None` for other mounts.
     ///
     /// Such a mount is in the kernel already. While it is not served, programs wait in the kernel, where the option
-    /// `timeout=` does not apply. So it should be served even without a majority. That is possible, because the node
-    /// has named the cluster, and the inode number of the root is fixed.
+    /// `timeout=` does not apply. So it should be served even without a majority. Serving needs the id of the cluster,
+    /// which the node has passed as an argument, and the inode number of the mounted directory. Only for the root is
+    /// that number known without a lookup.
     async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
@@ -411,8 +418,9 @@ impl Cluster<'_> {
         Ok(self.find_tree(remote).await?)
     }
 
-    /// Finds the directory to mount. The root needs no lookup. But if another process waits for the mount, the root is
-    /// looked up too, to make sure that the mount is usable.
+    /// Finds the directory to mount. The root needs no lookup. But so far, only one node is known to respond, and the
+    /// cluster may be unable to answer reads. So if another process waits to use the mount, the root is looked up too,
+    /// as a test.
     async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
         let proxy = self.proxy(&remote);
