@@ -41,8 +41,9 @@ struct CopyTask {
     to: Endpoint,
     /// The attributes of `from`.
     item: FileInfo,
-    /// `to` is the target in the arguments, and not an entry below it. Only then is a symbolic link at `to` followed. A
-    /// link below the target may have been created by this `cp`, and could lead a later file out of the target.
+    /// Whether the user has named `to` itself as the target: in `cp -r :/a b`, that holds for `b`, but not for `b/a` or
+    /// `b/x`. Only then is a symbolic link at `to` followed. A link below the target may have been created by this
+    /// `cp`, and could lead a later file out of the target.
     is_named: bool,
     /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
     /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
@@ -147,6 +148,7 @@ impl Copier<'_> {
         let mut files_by_name = HashMap::new();
         // `tasks` is a stack, so push the sources in reverse to copy them in the order of the arguments.
         for source in sources.iter().rev() {
+            // A source such as `dir/.` has no name. Its entries are copied directly into the target.
             let to = match &source.name {
                 Some(name) if into_directory => target.endpoint.entry(name),
                 _ => target.endpoint.clone(),
@@ -272,8 +274,9 @@ impl Copier<'_> {
                 if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
-                // `first_task` has already created the copy of a source argument. If that copy is not the named target,
-                // this creates it again, which is harmless: `make_directory` accepts an existing directory.
+                // This creates the copy of a subdirectory. The copy of a source argument exists already, because
+                // `first_task` has created it. For `a` in `cp -r :/a existing`, the call is therefore redundant, but
+                // harmless: `make_directory` accepts an existing directory.
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
