@@ -4,6 +4,11 @@
 //! 130 s of cluster time. At its next check after that time, [`run`] proposes `Expire { ino, deadline }`. Every node
 //! applies that entry, and removes the file unless the file was renewed meanwhile (`fs/commands/expiry.rs`).
 //!
+//! A session has a deadline too, which its client renews. But a live client may have been unable to renew it, because
+//! the cluster has committed nothing for a while. An *idle* mount, whose session holds nothing, even renews seldom on
+//! purpose. So each check also records when entries were committed (`Commits`), and which sessions were idle
+//! (`IdleSessions`). These records decide whether a session may end, and when the next tick is due.
+//!
 //! Invariants:
 //!
 //! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
@@ -72,9 +77,10 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         }
         may_be_more_due = false;
 
-        // `leaders_time` is the cluster time that a proposal would get now, and `None` unless this node leads. The
-        // process may be suspended between any two of these reads. `leaders_time` is read first, so that it is never
-        // newer than the state and the local time with which it is compared.
+        // `leaders_time` is the cluster time that a proposal would get now, and `None` unless this node leads. It must
+        // be read first, because the process may be suspended between any two of these reads. Beside an older `state`,
+        // a deadline that was renewed meanwhile would seem to have passed. Beside an older `now`, the cluster time
+        // would seem to have jumped.
         let leaders_time = replica.cluster_time();
         let state = replica.state();
         let now = Instant::now();
@@ -86,8 +92,11 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
             idle.observe(&state, BTreeSet::new(), now);
             continue;
         };
+        // `idle` also watches the members, because a member that has just caught up with the log needs a tick soon.
         idle.observe(&state, replica.members_up_to_date(), now);
-        // After a downtime, the leader's cluster time has jumped ahead before any entry shows that.
+        // After a *downtime*, in which the whole cluster was stopped, the new leader adds that time to its cluster
+        // time. The deadlines of sessions may then have passed before any entry shows the jump. `commits` must learn of
+        // the jump now, so that the clients get time to return before `due` ends their sessions.
         commits.detect_downtime(time, now);
 
         let commands = match due(&state, time, &commits, &idle, now, || !replica.are_disks_full()) {
