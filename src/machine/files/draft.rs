@@ -63,9 +63,13 @@ impl Draft {
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
-        // The cluster refuses the rename if the old file has changed at all, as by a `chmod`, after the draft's last
-        // write. So no change is missed if the old file's metadata is read after the cluster has that write. A mount
-        // with write-behind may still have the write in its queue, but sends the queue when this attribute is set.
+        // The draft must not miss a change of the old file's metadata, such as a `chmod` by another program. That takes
+        // three steps, in this order:
+        //
+        // 1. The cluster gets the draft's last write. A mount with write-behind may still have that write in its queue,
+        //    but sends the queue when `replace-if` is set.
+        // 2. This function reads the old file's metadata, which includes each change from before step 1.
+        // 3. The cluster refuses the rename if the old file has had any change after the write of step 1.
         set(&file, "keelfs.replace-if", &version.to_string())?;
 
         let info = info_of(old)?;
@@ -84,7 +88,7 @@ impl Draft {
         }
 
         copy_attributes(old, &metadata, &file)?;
-        // The word `inside` makes the copied expiry count as the folder's again.
+        // If the old file has its expiry from a folder, the word `inside` gives the draft an expiry of the same kind.
         let suffix = if info.expires_inside { " inside" } else { "" };
         let expiry = match ttl_ns {
             Some(0) => None,
@@ -135,8 +139,10 @@ fn follow_links(path: &Path) -> PathBuf {
     target
 }
 
-/// Reads `keelfs.info`. A mount with a scoped certificate is not allowed to read that attribute. For a file that
-/// neither expires nor is ephemeral, the version is all that is needed then. Any other file is refused on such a mount.
+/// Reads `keelfs.info`.
+///
+/// A mount with a scoped certificate may not read that attribute. On such a mount, this fails for a file that expires
+/// or is ephemeral. For any other file, only the field `version` matters, which has an attribute of its own.
 fn info_of(file: &File) -> io::Result<Info> {
     let text = attribute(file, "keelfs.info");
     let is_forbidden = text.as_ref().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
@@ -153,8 +159,8 @@ fn info_of(file: &File) -> io::Result<Info> {
     Ok(Info { version: super::version(file)?, ..Info::default() })
 }
 
-/// Writes the content to a new file without a name, in the directory of `target`. The result is open only for reading,
-/// because nobody could run the new file while it is open for writing.
+/// Writes the content to a new file without a name, in the directory of `target`. The result is open only for reading:
+/// it stays open beyond the rename, and Linux refuses to execute a file that is open for writing.
 fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
     // A file is in another mount than its directory only if the file itself is mounted there, as by a bind mount.
@@ -184,7 +190,7 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
 }
 
 /// Fails with `EBUSY` if the old file has changed. All nodes store each part of a draft, so an attempt that cannot
-/// succeed should end early. The links are checked too, because a file that was replaced keeps its version.
+/// succeed should end early. If another file has replaced the old one, `old` keeps its version, but has no links.
 fn check_unchanged(old: &File, version: u64) -> io::Result<()> {
     let is_unchanged = super::version(old)? == version && old.metadata()?.nlink() > 0;
     if is_unchanged { Ok(()) } else { Err(Errno::BUSY.into()) }

@@ -1,7 +1,7 @@
 //! Work on files through a mount, as any program could do it: with the caller's permissions, and without a certificate.
 //!
-//! Two subcommands work this way: `keelfs sync` and `keelfs update`. Each has the module of its name, and all other
-//! modules here serve `keelfs update`. For example, `keelfs update FILE -- sed s/a/b/` takes these steps:
+//! Two subcommands work this way: `keelfs sync`, in the module `sync`, and `keelfs update`, in `update` and all other
+//! modules here. For example, `keelfs update FILE -- sed s/a/b/` takes these steps:
 //!
 //! 1. It reads the file and its version.
 //! 2. The module `filter` runs `sed`.

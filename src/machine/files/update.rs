@@ -98,6 +98,8 @@ impl Update {
         // The time since the beginning, without the waits for the user's answers.
         let elapsed = |unread: &UnreadInput| began.elapsed().saturating_sub(unread.waited);
         let mut tries = 0_u32;
+        // The longest time that any attempt has spent on a draft. The latest attempt alone would not show how long a
+        // draft takes, because it may have met its conflict early.
         let mut draft_time = Duration::ZERO;
         loop {
             let attempt_began = elapsed(&unread);
@@ -126,7 +128,6 @@ impl Update {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
             let attempt_time = elapsed(&unread).saturating_sub(attempt_began);
-            // An attempt that met its conflict early does not show how long a draft takes, so keep the maximum.
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
             std::thread::sleep(random_pause(attempt_time, tries, draft_time).min(left));
         }
@@ -176,7 +177,8 @@ impl Update {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
-            // The version is compared only in the last step. So here, `EBUSY` is no conflict, but a lack of memory.
+            // A large content is handed to the mount in advance, and the mount returns `EBUSY` if it has no memory for
+            // it. This `EBUSY` cannot mean a conflict, because only the last step compares the version.
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(AttemptError::NoMemory),
             prepared => Ok(prepared?),
         }
@@ -218,7 +220,8 @@ impl Update {
         };
         check_on_keelfs(&file, &self.path)?;
 
-        // This check starts afresh: it does not compare the command's run with those of earlier attempts.
+        // A check remembers earlier attempts to recognize a command that rewrites the old content by itself. A missing
+        // file has no old content, so a fresh check will do.
         let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
         let new = self.filter(b"", &mut filter_check)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
@@ -263,7 +266,8 @@ impl Update {
 
         // Only the errors that are listed here prove that nothing has changed.
         Err(match why.raw_os_error() {
-            // A new file gets its name through a link in /proc. If that path is missing, another attempt cannot help.
+            // `Swap::Link` names a new file through the file's path in `/proc/self/fd`. Here `ENOENT` means that this
+            // path or the file's directory is missing, so another attempt cannot help.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => AttemptError::Unchanged(why),
             Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
                 refused("you may not replace it, or cannot see its owner or attributes; update it without --rename")
@@ -284,8 +288,10 @@ impl Update {
 
     /// Programs that watch a file with inotify expect `IN_CLOSE_WRITE` after a change of its content. But to the
     /// kernel, a swap only sets an attribute or a name. So this opens the file for writing, and closes it, to cause
-    /// that event. An executable file is left alone after a rename, because nobody could start it while it is open for
-    /// writing.
+    /// that event.
+    ///
+    /// The exception is an executable file after a rename. Nobody could start that file while it is open for writing,
+    /// and the rename has at least caused `IN_MOVED_TO`.
     fn notify_watchers(&self) {
         let is_not_executable = || self.path.metadata().is_ok_and(|file| file.mode() & 0o111 == 0);
         if !self.renames || is_not_executable() {

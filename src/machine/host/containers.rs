@@ -14,8 +14,8 @@ use std::path::Path;
 const WRITE_BEHIND: &str = "write-behind";
 /// The mount option that restricts `.snapshots` to root, so that a web server does not serve deleted files from there.
 const SNAPSHOTS: &str = "snapshots=root";
-/// With the mount options `hard` and `restart`, an outage looks to a program like a slow disk or a crash. Each is
-/// paired with its opposite, by which the administrator may have decided against it.
+/// The mount options with which an outage looks like something that programs already cope with: like a slow disk with
+/// `hard`, and like a crash with `restart`. Each is paired with its opposite, which the administrator may have chosen.
 const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
 /// The shell command that prepares a machine for containers, if the machine is already set up.
 pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
@@ -36,7 +36,8 @@ snap.docker.dockerd.service
 ";
 const UNIT_TYPES: &str = ".automount .device .mount .path .scope .service .slice .socket .swap .target .timer";
 
-// The following services may be listed for their order at boot, but keelfs never kills or stops them.
+// keelfs may kill or stop a listed service in order to restart it on a new mount. The services in these three groups
+// are exempt: listing one of them only orders its start and stop around the mount.
 const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
                        podman-restart rke2-agent rke2-server snap.docker.dockerd";
 const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";

@@ -8,8 +8,12 @@
 //! the id of a process session: see setsid(2).
 //!
 //! The exception is a *daemon*: an orphan in another process session than the guard's. A daemon has detached on
-//! purpose, so the guard neither waits for it nor kills it. But if a signal has ended the parent, the orphan has not
-//! detached on purpose, and still belongs to the command.
+//! purpose, so the guard neither waits for it nor kills it.
+//!
+//! But such an orphan can also arise by accident: a script runs a program in a new process session and waits for it,
+//! and then a signal ends the script. That program still belongs to the command. So when the command gets a signal, or
+//! its first process is ended by one, the guard *keeps* the sids of the command's processes: an orphan with a kept sid
+//! does not become a daemon.
 //!
 //! On a terminal, the command stays in the holder's process group, as with flock(1). Without a terminal, the command
 //! gets a group of its own, which the kernel kills even if the holder and the guard die together.
@@ -32,8 +36,8 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The signals that the holder passes on to the guard, and the guard to the command. The holder attaches a value to the
-/// signal, which is not null if the terminal has sent the signal.
+/// The signals that the holder passes on to the guard, and the guard to the command. The holder uses sigqueue(3), which
+/// attaches a value to the signal: 1 if the holder has got the signal from the terminal, and otherwise 0.
 pub const PASSED: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signals with which a terminal stops a process group.
 pub const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
@@ -46,7 +50,7 @@ pub const KILL_ALL: Signal = Signal::VTALARM;
 /// The longest wait for a signal, before the guard checks its processes again.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. If a
-/// signal has ended the orphan's parent, this delay lets the guard learn of that signal first.
+/// signal has made the orphan, this delay lets the guard learn of the signal, and keep the orphan's sid, in time.
 const DAEMON_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The request of fcntl(2) that chooses the signal for a descriptor's events. The number is from fcntl.h.
 const F_SETSIG: libc::c_int = 10;
@@ -129,6 +133,7 @@ fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>) -> Result<
     };
     // This runs in the new process, before it executes the command.
     let prepare = move || {
+        // If the guard dies, the kernel kills at least this process, even without the pipe.
         set_parent_process_death_signal(Some(Signal::KILL))?;
         if let Some((group, pipe_ends)) = own_group {
             setpgid(None, Pid::from_raw(group))?;
@@ -234,10 +239,12 @@ impl Guard {
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
                 self.keep_sids();
-                // Pass on the signals of the holder. The first process may also signal its parent, which it takes for
-                // `keelfs lock`. Other senders, such as systemd, signal all processes themselves.
+                // Pass the signal on if it is from the holder. Do so too if it is from the first process, which signals
+                // its parent in the belief that this is `keelfs lock`. Other senders, such as systemd, signal all
+                // processes of the command themselves.
                 if sender == self.holder_pid || sender == self.first_process {
-                    // A terminal signals its whole foreground group. But `SIGHUP` may go only to the session's leader.
+                    // A signal from the terminal has reached the whole foreground group, which is the holder's. The
+                    // exception is `SIGHUP`, which sometimes reaches only the leader of the process session.
                     let has_reached_group = is_of_terminal && signal != Signal::HUP;
                     self.pass(signal, has_reached_group);
                 }
@@ -255,8 +262,8 @@ impl Guard {
         let receivers = if self.exit_code.is_none() { vec![self.first_process] } else { self.orphans() };
         send_once(receivers, signal, &mut told);
 
-        // After a Ctrl-C, the terminal has already signalled the programs in the foreground. So only a `SIGINT` from
-        // another sender must later be passed on to the orphans, like a `SIGTERM`.
+        // If this signal ends the first process, that process may leave orphans, which must get the signal too (see
+        // `end_orphans`). That is needless after a Ctrl-C: the terminal has signalled all programs in the foreground.
         let asks_to_end = signal == Signal::TERM || (signal == Signal::INT && !has_reached_group);
         if asks_to_end {
             self.end_request = Some(EndRequest { signal, told });
@@ -322,15 +329,16 @@ impl Guard {
         self.kept_sids = self.command_processes().iter().map(|process| process.sid).collect();
     }
 
-    /// The processes for which the guard waits: those of the command, without the orphans that may yet turn out to be
-    /// daemons, and without the descendants of such orphans.
+    /// The processes for which the guard waits. An orphan in another process session is not awaited, even before two
+    /// searches have confirmed it as a daemon, and neither are its descendants. But the orphan is awaited if its sid is
+    /// kept, or if the lock is lost. A confirmed daemon is never awaited.
     fn awaited(&self) -> Vec<Process> {
         descendants(|pid| {
             let sid = sid_of(pid);
             let cannot_be_daemon =
                 self.is_lost || pid == self.first_process || sid == own_sid() || self.kept_sids.contains(&sid);
-            // Only an orphan can begin a daemon. A process whose parent is not the guard is awaited if its parent is,
-            // because `descendants` leaves out all processes below one that does not count.
+            // A process in another session whose parent still runs has not detached, so it passes this test. If that
+            // parent is not awaited, `descendants` leaves out the process together with the parent.
             let is_no_orphan = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
             !self.daemon_sids.contains(&sid) && (cannot_be_daemon || is_no_orphan())
         })
@@ -379,8 +387,9 @@ impl Guard {
 
         for Process { pid, group, stopped_by, .. } in processes {
             let Some(signal) = stopped_by else { continue };
-            // A `SIGSTOP` that the terminal has not caused, as from `kill -STOP`, is left in effect. The guard can tell
-            // the cause only for the holder's group, because `was_suspended` says nothing about other groups.
+            // A `SIGSTOP` has two possible causes. A program may have stopped itself after a Ctrl-Z, and must be
+            // continued. Or somebody has run `kill -STOP`, which must stay in effect. The guard learns of a Ctrl-Z only
+            // if it has hit the holder's group. So a process in any other group is always continued.
             let is_stopped_on_purpose = signal == libc::SIGSTOP && !self.was_suspended && group == self.holders_group;
             if is_stopped_on_purpose {
                 continue;

@@ -1,11 +1,13 @@
-//! Tells the cluster of the programs that a loss has broken, so that `keelfs status` names them on any machine.
+//! Tells the cluster which programs on this machine are broken because they have lost a lock, changes or their mount.
+//! So `keelfs status` can name them on any machine.
 //!
-//! Only the mount knows which programs it has fenced, as after a lost lock. And only its *restart loop*, the thread
-//! that restarts containers and services, knows which of those do not work yet. A report has two lists:
+//! The facts have two sources. The mount knows which programs it has fenced. Its *restart loop*, the thread that
+//! restarts containers and services, knows which containers and services it has restarted, and which do not work yet. A
+//! report has two lists:
 //!
 //! * The *affected* programs are fenced or do not work now. This list replaces that of the former report.
-//! * The *restarted* programs are events. Up to [`INCIDENTS_MAX`] of them stay queued here until the cluster has
-//!   received them.
+//! * The *restarted* programs add to those of earlier reports. Up to [`INCIDENTS_MAX`] of them stay queued here until
+//!   the cluster has received them.
 
 use super::restarts::Findings;
 use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
@@ -61,8 +63,8 @@ impl Reporter {
         self.restarted.truncate(INCIDENTS_MAX);
         let session = self.proxy.live_session();
         let affected = within_limits(&affected);
-        let known = if self.reported_in == Some(session) { &self.reported[..] } else { &[] };
-        if known == affected && self.restarted.is_empty() {
+        let affected_in_cluster = if self.reported_in == Some(session) { &self.reported[..] } else { &[] };
+        if affected_in_cluster == affected && self.restarted.is_empty() {
             return;
         }
 

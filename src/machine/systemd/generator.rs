@@ -1,9 +1,9 @@
 //! The systemd generator of keelfs (see systemd.generator(7)), which orders other units around the node and the mounts.
 //!
 //! For example, Docker must start after the mount, or its containers would get the empty local directory as a volume.
-//! keelfs does not edit such units. Instead, systemd runs this at each boot and reload, and it writes drop-ins such as
-//! `docker.service.d/keelfs.conf`. They go to the mount units of `/etc/fstab`, to the node's unit, to the units that
-//! use the mount, and to VPNs.
+//! keelfs does not edit such units. Instead, systemd runs the generator at each boot and reload, and the generator
+//! writes drop-ins such as `docker.service.d/keelfs.conf`. These units get one: the mount units of `/etc/fstab`, the
+//! node's unit, the units that use the mount, and VPNs.
 //!
 //! At shutdown, systemd stops units in the reverse order of their start. The *shutdown unit*,
 //! `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need until then is ordered
@@ -72,9 +72,9 @@ fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
     file.write_all(text.as_bytes()).context(what)
 }
 
-/// The drop-in for a unit that uses the mount. It sets only an order, because the boot starts these units anyway. With
-/// Requires=, each restart of the node would restart all containers; with Wants=, an engine would start a node that has
-/// left its cluster.
+/// The drop-in for a unit that uses the mount. It only orders that unit after the node and the mounts, which the boot
+/// starts anyway. A dependency would do harm. With Requires=, each restart of the node would restart all containers.
+/// With Wants=, a start of Docker would also start the node, even one that has left its cluster.
 fn drop_in_of_user() -> ExitResult<String> {
     let mut text = format!("[Unit]\nAfter={NODE_UNIT}\n");
     for line in fstab::lines() {
@@ -90,9 +90,10 @@ fn drop_in_of_mount(line: &FstabLine) -> String {
     let options = line.options.replace('%', "%%");
     let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
     if line.is_bind() {
-        // A bind mount must wait for the node, whose mount may be its source. That is possible only with one of these
-        // options. Without them, systemd orders the bind mount before local-fs.target, and so before the node. The
-        // drop-in adds `_netdev`, so that systemd treats a line with only `nofail` as a network mount too.
+        // The source of a bind mount may be in the node's mount, so the bind mount should start after the node. But by
+        // default, systemd orders a bind mount before local-fs.target, and the node starts after that target. The two
+        // orders would form a cycle. So only a line with `_netdev` or `nofail`, which lift that default, is ordered
+        // after the node. The drop-in adds `_netdev`, so that a line with only `nofail` is a network mount too.
         if line.has("_netdev") || line.has("nofail") {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }

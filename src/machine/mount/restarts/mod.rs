@@ -1,5 +1,5 @@
-//! Keeps the containers and services that use a mount running, and on the live mount. A service counts only if it is
-//! listed in `/etc/keelfs/containers`.
+//! Keeps the containers and services that use a mount running, and on the live mount. Of the services, it handles only
+//! those that are listed in `/etc/keelfs/containers`.
 //!
 //! For example, the process of a mount is killed, and the node mounts again. A database container still has the dead
 //! mount as its volume, and its engine, Docker or Podman, sees no reason to restart it. The new mount finds that
@@ -16,11 +16,12 @@
 //!
 //! Invariants:
 //!
-//! * An action is never assumed to have worked: `keelfs status` names a subject until a later check has seen it work.
-//! * Nothing is ended before a new start can succeed. So a majority must answer, and the bind mounts must be *back*:
-//!   the lines of `/etc/fstab` that bind a directory of the mount elsewhere must show the new mount.
-//! * The loop ignores dead mounts at other paths. The next mount at such a path handles them, because it may have other
-//!   options, or no majority yet.
+//! * An action is never assumed to have succeeded: `keelfs status` names a subject until a later check has found that
+//!   the subject works.
+//! * The loop ends a subject only when the subject could start again. For that, a majority must answer, and the bind
+//!   mounts must be *back*: those that `/etc/fstab` makes from directories of the mount must show the new mount.
+//! * The loop ignores dead mounts at other paths, and leaves them to the next mount at that path. That mount may have
+//!   other options than this one, or no majority yet.
 
 mod discovery;
 mod history_file;
@@ -64,8 +65,9 @@ const SETTLING_TIME: Duration = Duration::from_secs(15);
 /// Start the loop for the mount that this process serves at `path`. The loop writes its problems and restarts to the
 /// returned findings, and ends when the caller drops them.
 ///
-/// Without the option `restart`, the loop stops and kills nothing. It then runs only on a machine that was set up for
-/// containers, and only for a mount that is made at each boot.
+/// Without the option `restart`, the loop stops and kills nothing, but still reports subjects, and starts those that
+/// have failed for lack of the mount. It then runs only on a machine that was set up for containers, and only for a
+/// mount that is made at each boot.
 ///
 /// `is_in_our_namespace` is false if the mount was made in another mount namespace, as by `mount -N`. `path` then means
 /// another place for this process, and the loop does not run.
@@ -136,9 +138,10 @@ struct Restarts<'a> {
     histories: Histories,
     /// The histories as they were last written to the file.
     saved: Histories,
-    /// How often the loop has started each subject since it last worked.
+    /// How often the loop has started each subject since that subject last worked.
     starts: BTreeMap<SubjectKey, u32>,
-    /// The subjects that had a restart policy at the last check.
+    /// The subjects that had a restart policy at the last check. If one of them has none now, its owner has removed the
+    /// policy, and wants the subject to stay down.
     with_policy: BTreeSet<SubjectKey>,
     /// The problems of the last check.
     problems: BTreeSet<Problem>,
@@ -149,7 +152,8 @@ struct Restarts<'a> {
     pending_starts: BTreeMap<SubjectKey, PendingStart>,
     /// The devices of the earlier mounts at this path whose process has ended.
     dead_devices: BTreeSet<Device>,
-    /// When the settling time began: a majority answered, or an earlier mount died. `None`: no majority answers.
+    /// When the settling time last began: at the majority's first answer after the start or an outage, or at the death
+    /// of an earlier mount. There is no such time while the loop still waits for that answer.
     settling_began: Option<Instant>,
     /// When the bind mounts were back, or the wait for them ended, as time since the boot. `None`: not yet.
     binds_back_at: Option<Duration>,
@@ -176,6 +180,11 @@ impl Restarts<'_> {
         }
     }
 
+    /// Whether no majority has answered since the start, or since the loop last found an outage.
+    fn awaits_majority(&self) -> bool {
+        self.settling_began.is_none()
+    }
+
     /// Whether the mount is new, or has just had an outage.
     fn is_settling(&self) -> bool {
         self.binds_back_at.is_none() || self.settling_began.is_none_or(|began| began.elapsed() < SETTLING_TIME)
@@ -188,15 +197,15 @@ impl Restarts<'_> {
 
     fn check(&mut self) {
         if mounts::is_remounting() {
-            // `keelfs remount` stops and starts the subjects itself, so skip the check. Some containers, such as those
-            // of Kubernetes, are known only by their volumes. The command has made sure that none of those runs, so
-            // forget their histories.
+            // `keelfs remount` stops and starts the subjects itself, so skip the check. It cannot start the containers
+            // that are known only by their volumes, such as those of Kubernetes, and has made sure that none of them
+            // runs. Forget their histories, or a later check could report these containers as crashed.
             self.histories.retain(|key, _| !matches!(key, SubjectKey::Volumes(_)));
             return;
         }
 
         // Wait for a majority, and note when the bind mounts are back.
-        if self.settling_began.is_none() && !self.mount.has_majority() {
+        if self.awaits_majority() && !self.mount.has_majority() {
             return;
         }
         let settling_began = *self.settling_began.get_or_insert_with(Instant::now);
@@ -208,7 +217,7 @@ impl Restarts<'_> {
 
         // Find the subjects, and decide.
         let devices = self.note_dead_mounts();
-        let deadline = Instant::now() + INTERVAL_MAX;
+        let query_deadline = Instant::now() + INTERVAL_MAX;
         let discovery = Discovery {
             path: &self.mount.path,
             device: self.mount.device,
@@ -217,7 +226,7 @@ impl Restarts<'_> {
             binds_back_at: self.binds_back_at,
             is_settling: self.is_settling(),
             fenced: self.mount.fenced(),
-            is_deleted: &|ino| self.mount.is_deleted(ino, deadline),
+            is_deleted: &|ino| self.mount.is_deleted(ino, query_deadline),
             histories: &self.histories,
             pending_starts: &self.pending_starts,
         };
@@ -303,8 +312,8 @@ impl Restarts<'_> {
     /// the loop must neither start them nor forget them. If this finds an outage, it also resets the loop to wait for a
     /// majority.
     ///
-    /// The check calls this only when there is something to do, because each query would keep the lease of an idle
-    /// mount alive.
+    /// To detect an outage, this sends a query through the mount's proxy. Regular queries would keep the lease of an
+    /// idle mount alive, so a check calls this only when it is about to act, or to change a history.
     fn confirm_normal_operation(&mut self) -> bool {
         if mounts::is_remounting() || manager::is_shutting_down().unwrap_or(false) {
             return false;
@@ -313,8 +322,9 @@ impl Restarts<'_> {
             return true;
         }
 
-        // An outage has begun. The units and containers that ran until now are expected to run after it. That does not
-        // hold for the other kinds of key, whose containers another supervisor may replace on another machine.
+        // An outage has begun. Mark the running units and containers as awaited, so that the rules blame the outage if
+        // these fail, and expect them back. Tasks of Swarm and containers that are known only by their volumes are not
+        // marked, because their own supervisor may replace them on another machine.
         self.settling_began = None;
         self.starts.clear();
         for (key, history) in &mut self.histories {
@@ -357,8 +367,9 @@ impl Restarts<'_> {
 
     /// Stops or kills the subjects for which the plan says so, all at the same time.
     fn end_all(&mut self, plan: &[(Subject, Action)]) {
-        // A workload is ended only once, even if its processes take long to go. But forget a workload whose processes
-        // are gone, or began after the loop ended it: these are the processes of a new start.
+        // The processes of an ended workload may take long to go, and the loop must not end that workload again
+        // meanwhile. So remember it as long as it has processes that began before the loop ended it. Processes that
+        // began later are those of a new start.
         self.ended_workloads.retain(|workload, ended_at| workload.began().is_some_and(|began| began <= *ended_at));
         let is_new = |subject: &Subject| {
             subject.workload.as_ref().is_some_and(|workload| !self.ended_workloads.contains_key(workload))
@@ -409,8 +420,9 @@ impl Restarts<'_> {
                 self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
             EndOutcome::Ended | EndOutcome::ByOwner => {
-                // Only a container with a restart policy is due for a start. If that container is deleted before the
-                // start, `discovery` needs its name and the time of its end, to wait for a successor.
+                // The loop will start a container only if it has a restart policy. But before that start, a supervisor
+                // that keelfs does not know may delete the container, and create another one with the same name.
+                // `discovery` waits a limited time for such a successor, and so needs the name and the time of the end.
                 if let Some(container) = &subject.container
                     && container.has_restart_policy
                 {
