@@ -32,9 +32,11 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of one proposal to register a start.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the leader records how far the logs reach. A copy of a data directory may lack only entries that are newer
-/// than the last record. The records do not reveal that such a copy is stale. Only the node that led when the copy was
-/// made can reveal it, because a leader knows at once which entries each node has acknowledged.
+/// How often the leader records how far the logs reach.
+///
+/// The records do not reveal a stale copy that is newer than the last record. For example, the record says that node 2
+/// holds entry 900, node 2 acknowledges entry 950, and then starts from a copy that ends at entry 920. Only the node
+/// that led when the copy was made can recognise that copy, because it has received the acknowledgements itself.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// The time limit of one proposal to record how far the logs reach.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -107,9 +109,10 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
 
 /// Write the members to the data directory. `last_members` is the membership that this task saw before, if any.
 ///
-/// The founding members may know each other by different addresses, so `record_members` never overwrites this node's
-/// own address with the one in the membership. But if that address in the membership has changed since `last_members`,
-/// the node was moved, and `record_move` writes the new address.
+/// This node's own address needs care. The founding members may know each other by different addresses, so the
+/// membership may list this node under another address than its data directory does. Such a difference is no move, and
+/// `record_members` leaves the node's own address alone. The node was moved only if its address in the membership has
+/// changed since `last_members`, and then `record_move` writes the new address.
 fn record_membership(
     directory: &mut DataDirectory,
     last_members: &BTreeMap<NodeId, NodeAddress>,
@@ -124,9 +127,14 @@ fn record_membership(
     compute(|| directory.record_members(members))
 }
 
-/// End the node. A rejection has one of three causes: the cluster was replaced, the data directory is stale, or the
-/// node was removed. The first and the last are also recorded in the data directory, so that the node cannot start
-/// again.
+/// End the node. A rejection has one of three causes:
+///
+/// * `keelfs recover` has replaced the cluster, which is then *superseded*.
+/// * The data directory is stale.
+/// * The node was removed.
+///
+/// A superseded cluster and a removal are also noted in the data directory, so that the node cannot start again. A
+/// stale directory gets no note: the members check it against their records at each start.
 fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &Fatal) {
     if rejection.is_superseded() {
         return fatal.report(superseded::mark(&directory.path, &rejection.why));
@@ -177,7 +185,7 @@ struct LogEndRecorder {
     last_attempt: Instant,
     /// The index that the last record has in the log, or 0 before the first record. A proposal does not return its
     /// index, so this assumes that the record directly followed the applied entries. If another entry came between, the
-    /// index is too low, and the cluster does not count as idle.
+    /// index is too low. The cluster then does not count as idle, which at worst costs one more record.
     last_record: LogIndex,
 }
 
@@ -205,8 +213,8 @@ impl LogEndRecorder {
     }
 }
 
-/// Ask each node up to which index it *holds* the log, that is, has the committed entries on disk. Returns the answers
-/// that exceed what the state has recorded.
+/// Ask each node for the end of its log, here the last entry that the node *holds*: it has applied the entry, and has
+/// it on disk. Returns the ends that exceed what the state has recorded.
 async fn advanced_log_ends(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
     let own = NodeHolds { node: replica.id(), run: replica.node_start().run, upto: replica.holds() };
     let peers = ask_peers(identity, &replica.members()).await;

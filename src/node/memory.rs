@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The memory to plan for each file (docs/performance.md), and for a node without files (docs/machines.md).
 const FILE_BYTES: u64 = 940;
 const BASE_BYTES: u64 = 400 << 20;
-/// How many times larger a state is in memory than in a Raft snapshot, where a small file takes about 90 bytes.
+/// How many times larger a state is in memory than in a Raft snapshot. A small file takes about 90 bytes in a Raft
+/// snapshot, and [`FILE_BYTES`] in memory.
 const SNAPSHOT_TIMES: u64 = 10;
 const MIB: u64 = 1 << 20;
 
