@@ -111,7 +111,7 @@ impl Source {
         // Try to read the file piece by piece, skipping its holes. `end` is where the last piece has ended.
         let mut end = 0;
         while let Some(data_offset) = self.next_data(file.ino, end).await? {
-            // Begin at the boundary of a block, so that the blocks below are aligned.
+            // Round the start of the piece down, so that a search for damage in it reads whole blocks of the file.
             let start = data_offset - data_offset % BLOCK_BYTES;
             end = file.size.min(start + PIECE_BYTES);
             if is_intact(start, PIECE_BYTES) {

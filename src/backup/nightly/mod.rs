@@ -68,8 +68,10 @@ impl Plan {
             return Err(format!("{shown} is a backup of {}, not of {}", start.path, subject.path));
         }
 
-        // An increment is valid only if the cluster's log contains all entries that the last archive reflects. The
-        // archive was recorded after it was written, so a log with that record contains these entries.
+        // An increment has the changes after the log index of the last archive. Suppose that this index is 900, and
+        // that the nodes' disks have since returned to index 800. The cluster then has other entries 801 to 900, whose
+        // changes no archive would contain. The records rule that out: an archive is recorded by a later entry than its
+        // own index, so a cluster that has the record still has the entries from which the archive was made.
         let is_recorded = subject.records.0.values().any(|record| record.made == Some(last.name()));
         if !is_recorded {
             return Err(format!(

@@ -4,9 +4,9 @@
 //! records have two uses:
 //!
 //! * `keelfs status` reads them to report backups that have failed or are overdue.
-//! * They show whether an incremental backup may continue an archive. If the nodes' disks have returned to an older
-//!   state, the log lacks entries that the archive reflects. A record is written after its archive, so a log in which a
-//!   record names the archive has all these entries.
+//! * They show whether an incremental backup may continue an archive. It may not if the nodes' disks have returned to a
+//!   state from before that archive. A record names an archive only after the archive was made, so such a return
+//!   removes the name from the record too.
 //!
 //! Records describe the cluster, not its files. So backups omit them, and a restore of the root keeps the present ones.
 
@@ -57,10 +57,12 @@ impl Records {
 
     /// Whether the newest backup in this record's directory is too old, or has a time far in the future.
     ///
-    /// Several machines may write to one shared directory. So the newest backup is sought in all records with that
-    /// directory, ignoring times far in the future. If that finds none, the record's own newest backup can only be far
-    /// in the future, and is reported for that. If the record has no backup at all, the age counts from when the
-    /// machine began to use the directory.
+    /// The first of these times that exists decides:
+    ///
+    /// 1. The newest backup in any record with this directory, because several machines may share one directory. Times
+    ///    far in the future are skipped, so that one wrong clock does not hide the backups of the other machines.
+    /// 2. This record's own newest backup. Step 1 has skipped it, so it is far in the future, and counts as overdue.
+    /// 3. When the machine began to use the directory.
     pub fn is_overdue(&self, record: &NightlyRecord, now: SystemTime) -> bool {
         let of_directory = self.0.values().filter(|other| other.directory == record.directory);
         let newest = of_directory.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
