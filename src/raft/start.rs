@@ -93,6 +93,7 @@ impl Replica {
         spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&last_comparison));
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
 
+        // `ReplicaInner` describes each field. Most are counters, caches and locks, which begin empty.
         let inner = ReplicaInner {
             start,
             clock: Clock::default(),
@@ -112,7 +113,9 @@ impl Replica {
             leader,
             compared: last_comparison,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),
+            // A member that is silent for two of the longest election timeouts counts as dead.
             silence_max: timing.election_max * 2,
+            // For so long, a voter that has heard from a leader votes for no other node.
             voter_lease: timing.election_max,
             raft,
             parts,

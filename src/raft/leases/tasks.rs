@@ -27,6 +27,8 @@ use tokio::time::{sleep, timeout};
 
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Added to the `run` that identifies a lease, when the lease is returned. Any other step but 0 would do.
+const RUN_STEP: u64 = 1 << 32;
 
 /// What [`Leases::keep_lease`] does next.
 enum NextReport {
@@ -37,8 +39,8 @@ enum NextReport {
 }
 
 impl Leases {
-    /// As a follower, keep a lease from the leader for as long as this node serves reads. `run` identifies this start
-    /// of the process.
+    /// As a follower, keep a lease from the leader for as long as this node serves reads. `run` is the random number of
+    /// this start of the process. It identifies the first lease.
     pub async fn keep_lease(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
         self.table.lock().run = run;
         loop {
@@ -122,9 +124,9 @@ impl Leases {
             table.lease = None;
             let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
             // The leader identifies a lease by the node and its `run`. If this request is delayed, it could arrive
-            // after this node has got its next lease, and end that one. So from now on, this node uses another `run`,
-            // as if it had restarted. The leader only tells runs apart, so the size of the step has no meaning to it.
-            table.run = table.run.wrapping_add(1 << 32);
+            // after this node has got its next lease, and end that one. So each lease gets another `run`, as if the
+            // node had restarted.
+            table.run = table.run.wrapping_add(RUN_STEP);
             return NextReport::Send(leader, request);
         }
 
@@ -135,16 +137,21 @@ impl Leases {
             _ => 0,
         };
 
-        // A request is due when the lease needs a renewal. New entries must also be reported by `report_by`. A time of
-        // `None` means "at once", and `min` prefers it to any other time: `renewal` is `None` without a lease from this
-        // leader, and `report_by` is `None` if no response to an append is expected that could carry the report.
-        let lease_of_leader = table.lease.filter(|lease| lease.term == leader.term);
-        let renewal = lease_of_leader.map(|lease| lease.since + LEASE_RENEW_AFTER);
+        // Without a lease from this leader, ask for one at once.
+        let Some(lease) = table.lease.filter(|lease| lease.term == leader.term) else {
+            return NextReport::Send(leader, table.prepare_report(leader.term, heard));
+        };
+        let mut due = lease.since + LEASE_RENEW_AFTER;
         let has_new_entries = heard > table.delivered;
-        let due = if has_new_entries { renewal.min(table.report_by) } else { renewal };
-        match due {
-            Some(due) if now < due => NextReport::Wait(due - now),
-            _ => NextReport::Send(leader, table.prepare_report(leader.term, heard)),
+        if has_new_entries {
+            // If the response to an append is about to carry the report, wait for that until `report_by`. Otherwise
+            // report at once.
+            due = due.min(table.report_by.unwrap_or(now));
+        }
+        if now < due {
+            NextReport::Wait(due - now)
+        } else {
+            NextReport::Send(leader, table.prepare_report(leader.term, heard))
         }
     }
 
@@ -199,7 +206,9 @@ impl Leases {
         let mut table = self.table.lock();
         let announced = table.announced;
         // The result names the entry by its index and this leader's id. That is right only for an entry of this term.
-        if table.touches.received?.term != leader.term || announced < table.touches.term_began {
+        // `touches` follows every entry that this node appends, and so knows the last entry, and where its term began.
+        let is_last_entry_own = table.touches.received?.term == leader.term;
+        if !is_last_entry_own || announced < table.touches.term_began {
             return None;
         }
         let mut nodes: Vec<_> = table.holders.nodes(Instant::now()).collect();
