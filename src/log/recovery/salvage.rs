@@ -49,8 +49,11 @@ pub fn salvage(
     // `salvage_segment` tries twice to open a segment. If both attempts fail, they usually report the same error.
     damage.dedup_by_key(|error| error.to_string());
 
-    let SalvagedIndex { index, recorded, unusable } = replay.into_salvaged_index(newest_snapshot(disk)?);
-    // `unusable` ranges from the index of the first missing entry to that of the last entry that was found after it.
+    let salvaged = replay.into_salvaged_index(newest_snapshot(disk)?);
+    // `positions` says where each usable entry is on the disk. `recorded` says where the usable entries begin and end;
+    // the new segment starts with a record of that. `unusable` ranges from the first missing entry to the last entry
+    // that was found after it.
+    let SalvagedIndex { index: positions, recorded, unusable } = salvaged;
     if let Some(unusable) = unusable {
         let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
         damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });
@@ -62,7 +65,7 @@ pub fn salvage(
     let (segment, end) = create_segment(disk, options, spare, sequence, &recorded)?;
     segments.insert(sequence, segment.clone());
     let tail = Tail::of_new_segment(segment, end, recorded);
-    Ok((Memory::new(index, segments, sequence, options), tail))
+    Ok((Memory::new(positions, segments, sequence, options), tail))
 }
 
 /// Open a segment and replay its readable records. If it does not open, the error is added to `damage`. One cause is a
@@ -81,6 +84,7 @@ fn salvage_segment(
             open_segment(disk, sequence)?
         }
     };
+    // A row describes one record: its kind, its entry and its position.
     replay.apply(&readable_rows(&segment)?);
     Ok(segment)
 }
