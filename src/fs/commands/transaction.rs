@@ -93,10 +93,11 @@ impl State {
 
     /// Check that the given inodes are different pieces of this session, and not too many.
     ///
-    /// The node does not check that pieces lie within the directory of a scoped certificate. A client could thus read
-    /// an orphan from outside its directory, by passing the orphan as a piece. So a piece must be a file that this
-    /// session has created, and that has never had a name under which another client could write to it. Adding or
-    /// removing a name changes the ctime, so the ctime must still equal the birth time.
+    /// A piece must be a file that this session has created, and that has never had a name under which another client
+    /// could write to it. Adding or removing a name changes the ctime, so the ctime must still equal the birth time.
+    ///
+    /// This check also confines scoped certificates. Pieces lie in no directory, so without the check, a client could
+    /// read an orphan from outside its directory by passing the orphan as a piece.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
@@ -202,13 +203,15 @@ impl State {
         let mut floors: BTreeMap<_, _> =
             changed.into_iter().filter(has_new_version).map(|ino| (ino, self.version_of(ino))).collect();
 
-        // An inode that has taken the name of another inode must also exceed the version of that inode.
+        // An inode that has taken the name of another inode must also exceed the version of that inode. If the first
+        // rule has given it no floor, its own version before the transaction counts as well.
         for at in steps.iter().filter_map(Step::target) {
-            if let (Some(old), Some(new)) = (self.ino_at(at), after.ino_at(at))
-                && old != new
+            if let Some(replaced) = self.ino_at(at)
+                && let Some(successor) = after.ino_at(at)
+                && replaced != successor
             {
-                let floor = floors.entry(new).or_insert(self.version_of(new));
-                *floor = self.version_of(old).max(*floor);
+                let floor = floors.entry(successor).or_insert(self.version_of(successor));
+                *floor = self.version_of(replaced).max(*floor);
             }
         }
         floors
