@@ -104,6 +104,7 @@ pub struct MountArgs {
     /// Report progress on standard output to the process that started this one
     #[arg(long, hide = true)]
     pub tell: bool,
+    // `--background` passes this to the serving process, with the destination that `--log` or the default has chosen.
     /// Write the log to syslog, or to this file with a limited size
     #[arg(long, value_name = "syslog|FILE", hide = true)]
     pub log_to: Option<OsString>,
@@ -130,6 +131,8 @@ pub struct UmountArgs {
     /// Detach the mount now, even if programs use it; it ends when the last of them closes its files
     #[arg(long)]
     pub lazy: bool,
+    // While a mount is missing, keelfs keeps the local directory under it inaccessible, so that programs do not store
+    // files there by mistake. This flag makes the directory accessible again.
     /// Let programs write to the local directory under the mount, even if this machine mounts there at boot
     #[arg(long)]
     pub unlock: bool,

@@ -64,10 +64,12 @@ pub fn check(local: &Local) -> Vec<Finding> {
     });
     findings.extend(check_detached(&servers));
 
-    // A client that should have a mount needs a line for it in fstab. Lines of bind mounts do not count.
+    // A client that should have a mount needs a line for it in fstab. `fstab::lines` has only the lines that show the
+    // tree, and those of bind mounts do not count.
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
     let is_client_with_mount = wants_mount && Path::new(NODES).exists();
-    if is_client_with_mount && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
+    let has_mount_line = || fstab::lines().iter().any(|line| !line.is_bind());
+    if is_client_with_mount && !has_mount_line() {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
@@ -206,7 +208,7 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
     match probe::health(path) {
         Health::Responds => match difference(&processes, path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
-            // One process is as wanted, so a process of another release belongs to a former mount.
+            // The process that serves the path shows no difference. So a process of another release is a former mount.
             None if processes.into_iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
@@ -306,9 +308,7 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     }
     let WantedMount { file, directory, options, is_of_node, .. } = wanted?;
 
-    // The process was started as `keelfs mount --own-session EXPORT MOUNT_POINT`. The flag has no value of its own, but
-    // `option` returns the argument after it: the export, which names the nodes and the directory of the tree.
-    let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;
+    let export = export_of(process)?;
     if let Some(directory) = directory.as_ref().filter(|directory| **directory != export.path) {
         return Some(format!("shows {}, but {file} asks for {directory}", export.path));
     }
@@ -324,6 +324,12 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     let running = process.option("-o").unwrap_or_default();
     let differs = comparable_options(&running.to_string_lossy())? != comparable_options(options)?;
     differs.then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
+}
+
+/// The nodes and the directory of the tree that a process mounts. The process was started as
+/// `keelfs mount --own-session EXPORT MOUNT_POINT`, so the export is the argument after that flag.
+fn export_of(process: &Daemon) -> Option<Export> {
+    process.option("--own-session")?.to_str()?.parse().ok()
 }
 
 /// Parses mount options, so that those of a running mount can be compared with those in a file. `None`: they are
