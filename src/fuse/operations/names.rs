@@ -99,7 +99,8 @@ impl Call {
         self.check_lookup(at.parent).await?;
         // The directory `.snapshots` is made up by the mount, so the kernel knows it, and all that is in it, by made-up
         // numbers: *aliases*. A program may still have that `.snapshots` open after a real directory of the same name
-        // has been created. Its lookups then go to the real directory.
+        // has been created. Its lookups then go to the real directory, if the caller is root or the owner of that
+        // directory, and may write to it. Other callers get `ESTALE`.
         let parent = match self.handles().alias(at.parent) {
             None => at.parent,
             Some(alias) => match Box::pin(self.real_directory(alias)).await? {

@@ -188,8 +188,8 @@ impl Call {
     /// caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
-        // While programs of this mount hold locks, `may_write` names the session for which it has checked the caller.
-        // Otherwise any session will do, so take the live one.
+        // While a program of this mount holds a lock, or has lost one, `may_write` names the session for which it has
+        // checked the caller. Otherwise any session will do, so take the live one.
         let session = match self.may_write(None).await.map_err(failed)?.session() {
             Some(session) => session,
             None => self.proxy().session(self.deadline).await.map_err(failed)?,
