@@ -10,7 +10,8 @@
 //! ```
 //!
 //! The archives are ordered by the number at the beginning of their names. The time in a name is not reliable, because
-//! a clock may be wrong. Files with other names are never touched.
+//! a clock may be wrong. An interrupted backup leaves such a name with `.part` appended, which a later run deletes.
+//! Files with other names are never touched.
 
 use crate::archive::{Reader, Start};
 use crate::client::{Error, Result};
