@@ -18,7 +18,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// What a subcommand does at a path. Each change creates a file that is missing.
+/// What a subcommand does at a path. If no file is there, every kind of change is checked as the creation of one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// Only creates: an existing file stays as it is.
@@ -53,8 +53,9 @@ pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: 
 pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to: &TreePath) -> ExitResult {
     check(remote, given, from, Change::Unlink).await?;
 
-    // A directory that gets another parent must itself be writable, because its entry `..` changes. `check` accepts any
-    // path in the tree, so for such an argument the query for the kind of file is saved.
+    // A directory that gets another parent must itself be writable, because its entry `..` changes. Finding out whether
+    // `from` is a directory takes a query. Skip the query if the parent stays the same, or if the user has given a path
+    // in the tree, which `check` always accepts.
     let keeps_parent = from.as_ref().parent() == to.as_ref().parent();
     let is_given_in_tree = matches!(given, GivenPath::Tree(_));
     if keeps_parent || is_given_in_tree {
@@ -85,7 +86,8 @@ fn run_step(
             ErrorKind::TimedOut | ErrorKind::NotConnected => Exit::Unavailable,
             _ => Exit::Failed,
         };
-        // A local path also selects the cluster of its mount. A path in the tree does not, so `--node` may be needed.
+        // With a local path, the subcommand could find the cluster through the path's mount. A path in the tree names
+        // no mount, so a user who follows this advice may have to name the cluster too.
         let advice = format!(
             "to bypass the mount, give the path in the tree, {}; if you have several clusters, also give --node",
             shell_word(path.as_ref())

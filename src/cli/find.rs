@@ -11,9 +11,9 @@
 //! For example, on a machine with a node, `keelfs status` shows that node's cluster, even in a mount of another
 //! cluster. The user may not expect that, so a warning says which cluster is used.
 //!
-//! *The package's node* is the node that the installed file of settings, [`SETTINGS`], describes. The *origin* of a
-//! mount is what the mount tells about itself: the id of its cluster, and the addresses of the nodes. In names, `keys`
-//! means a certificate with its private key.
+//! The keelfs package installs one file of settings, [`SETTINGS`]. *The package's node* is the node that this file
+//! describes. The *origin* of a mount is what the mount tells about itself: the id of its cluster, and the addresses of
+//! the nodes. In names, `keys` means a certificate with its private key.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
@@ -50,7 +50,8 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
         Some(remote) => Ok(remote),
-        // Not `with_keys`: `nearest` finds the certificate of `local` itself, and refuses `--tls` for a trial cluster.
+        // `nearest` refuses `--tls` for a trial cluster, and would mistake the certificate in `with_keys` for that
+        // flag. So pass `args`. For the machine's cluster, `nearest` finds the certificate of `local` itself.
         None => nearest(args, Some(local), None),
     }
 }
@@ -112,8 +113,8 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
         match (local.cluster()?, &mount.origin) {
             // The machine has no cluster of its own, so step 4 applies.
             (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
-            // The machine's cluster wins over that of the mount. Its id is nil if the machine is only a client, which
-            // does not know the id.
+            // Step 3 applies, so warn if the mount shows another cluster. A machine that is only a client cannot tell:
+            // it does not know the id of its cluster, and `own` is nil.
             (Some((own, _)), Some(origin)) if !own.is_nil() && own.as_u128() != origin.cluster => {
                 let point = shell_word(&mount.entry.path);
                 warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
@@ -152,9 +153,9 @@ fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
-    // If the user names no certificate, that of this machine is needed, which perhaps only root can read. Without a
-    // certificate, the nodes would only refuse the connection. After `None`, the caller falls back on
-    // `Remote::of_machine`, whose error gives better advice.
+    // If the user names no certificate, this machine's certificate is needed. Suppose that only root can read it. A
+    // connection without it would be refused, with no hint at the cause. So return `None`: the caller then tries
+    // `Remote::of_machine`, whose error advises sudo.
     if !user_names_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }

@@ -34,17 +34,20 @@ pub fn target(path: &Path) -> Result<PathBuf> {
 pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     let mode = match target.symlink_metadata() {
         Ok(old) if old.is_file() => {
-            // A rename could replace even a read-only target, so check the permission here, as cp(1) would. The
-            // caller's own file is exempt: it may be an earlier copy of a read-only source. But a file with several
-            // names is never exempt, because `install` must write into that file instead of renaming.
-            let is_own = old.uid() == geteuid().as_raw() && old.nlink() == 1;
-            if !is_own {
+            // cp(1) refuses a target that the caller may not write, but a rename would replace it. So check here.
+            //
+            // There is one exception. The copy of a read-only source is read-only too, so the check would forbid
+            // repeating that copy. A file of the caller may therefore be replaced whatever its mode, provided that it
+            // has a single name. With several names, `install` writes into the file, which does need the permission.
+            let is_own_with_one_name = old.uid() == geteuid().as_raw() && old.nlink() == 1;
+            if !is_own_with_one_name {
                 access(target, Access::WRITE_OK)?;
             }
             0o600
         }
         Ok(old) if !old.is_symlink() => return Err(Error::other("it exists and is not a regular file")),
-        // The target does not exist, or is a symbolic link that the copy will replace.
+        // The target does not exist, or is a symbolic link that the caller has chosen not to follow. The copy will
+        // replace such a link.
         _ => source_mode & 0o777,
     };
     let create = |path: &Path| File::options().read(true).write(true).create_new(true).mode(mode).open(path);
@@ -60,8 +63,11 @@ pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -
 
 /// Gives `target` the content of `copy`, if possible by an atomic rename.
 ///
-/// The content is written into the old file instead if a rename would lose something: the target's other names, an
-/// owner or attribute that the copy cannot get, or the connection to standard output, if that is open on the target.
+/// A rename puts another inode at the path. The content is written into the old inode instead in these cases:
+///
+/// * The target has other names, which would keep the old content.
+/// * Standard output is open on the target, as for the path `/dev/stdout`, and would stay with the old inode.
+/// * The copy cannot get the owner or an attribute of the target.
 pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     let Some(old) = target.symlink_metadata().ok().filter(Metadata::is_file) else {
         return Ok(copy.into_temp_path().persist(target)?);

@@ -299,6 +299,7 @@ pub enum Subcommand {
         keelfs txn --read /tls.pem=/etc/ssl/tls.pem --read /tls.key=/etc/ssl/tls.key"
     )]
     Txn(TxnArgs),
+    // `keelfs lock` starts `keelfs guard` as a second process, which kills the user's command if the lock is lost.
     /// Run the command of `keelfs lock`; only that starts this
     #[command(hide = true)]
     Guard {
@@ -306,6 +307,8 @@ pub enum Subcommand {
         #[arg(last = true, required = true)]
         command: Vec<std::ffi::OsString>,
     },
+    // The process of a mount starts `keelfs replay` as a child. The child repeats the changes of other mounts as system
+    // calls on this mount, so that the kernel raises inotify events for them.
     /// Raise the events of a mount with the option notify; only its own process starts this
     #[command(hide = true)]
     Replay {
@@ -351,6 +354,7 @@ pub enum Subcommand {
     /// Have this machine's node and mounts reload their certificates; fails if they cannot use them
     #[command(after_help = "Example:\n  keelfs reload")]
     Reload(ReloadArgs),
+    // The steps that keelfs's own systemd units run, for example at boot and at shutdown.
     /// Boot, mount again and shut down; only the units of the package run this
     #[command(hide = true, subcommand)]
     Systemd(SystemdCommand),

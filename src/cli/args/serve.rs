@@ -91,12 +91,14 @@ pub struct ServeArgs {
     /// Whether this node, while it leads, defragments files after many small writes: on or off
     #[arg(long, value_name = "MODE", default_value = "on", env = "KEELFS_REWRITE", value_parser = rewriting)]
     pub rewrite: Rewriting,
+    // The help means a process session, as setsid(2) creates it, and not a client's session with the cluster.
     /// Start a new session, detached from the terminal. `keelfs cluster` starts nodes this way
     #[arg(long, hide = true)]
     pub own_session: bool,
 }
 
-/// Parses `--rewrite`, which turns defragmentation on or off. `always` is for tests, so the help does not mention it.
+/// Parses `--rewrite`, which turns defragmentation on or off. A third mode, `always`, rewrites all data soon after it
+/// was written. That mode is for tests, so the help does not mention it.
 fn rewriting(text: &str) -> Result<Rewriting, String> {
     match text {
         "on" => Ok(Rewriting::On),

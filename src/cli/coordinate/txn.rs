@@ -60,8 +60,9 @@ async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Re
 
     let mut resolved = Vec::new();
     for item in items {
-        // Pair each given path with its resolved path, for the checks that need both. `paths` has the order in which
-        // `map` visits the given paths, so the next one is always the first.
+        // Pair each given path with its resolved path, for the checks that need both. An item has one or two paths.
+        // `map` visits them in the order in which `given` lists them, and `paths` has that order too. So each visit
+        // takes its resolved path from the front of `paths`.
         let with_both_forms = item.map(|given| (given, paths.remove(0)));
         Box::pin(check_given(&remote, &with_both_forms)).await?;
         resolved.push(with_both_forms.map(|(_, path)| path));
@@ -114,6 +115,7 @@ async fn commit(
     targets: &[TreePath],
     output: Output,
 ) -> ExitResult {
+    // New files get their modes without the umask, as with cp(1). `tree` is the client, which knows the umask.
     let transaction = transaction.with_umask_of(tree).await?;
     let written = items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
     // A write removes the expiry of its file, which the user may not expect.
@@ -130,7 +132,8 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
         TxnItem::Rename((given_from, from), (given_to, to)) => {
-            // `keelfs txn` cannot move a file out of the cluster. Refuse a target that seems to mean a local directory.
+            // In a move from the local path `a.log` to `/tmp`, the user may mean this machine's `/tmp`. But `txn`
+            // cannot move a file out of the cluster, and would create `/tmp` in the tree. Refuse such a target.
             let advice = "use mv(1)";
             resolve::check_target(remote, given_from, from, given_to, advice).await?;
             // The user must be allowed to take the source from its directory, and to replace a file at the target.

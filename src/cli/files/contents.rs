@@ -22,7 +22,8 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 /// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
-    // Reading follows a symbolic link at the end of the path. Refuse a local path whose link leaves its mount.
+    // Reading follows a symbolic link at the end of the path. A link that leaves its mount leads to one file on this
+    // machine, and to another in the tree. Refuse such a link if the user has named it by a local path.
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     let read = async |live: &Client| {
         // With `--snapshot`, this is a client of that snapshot, and otherwise of the live tree.
@@ -77,11 +78,13 @@ async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, out
     let input = Input::open(&args.file)?;
     remote
         .with_tree(async |client| {
+            // Refuse `name/`, unless that is a directory.
             paths::check_file(client, path).await?;
             // A write without `--ttl` removes the file's expiry, which the user may not expect.
             let paths_losing_expiry = if args.ttl.is_none() { vec![path] } else { Vec::new() };
             let write = Box::pin(write_input(client, path, input, args, if_version, output));
             warn_of_removed_expiries(client, paths_losing_expiry, write).await?;
+            // With `--ttl`, the user may expect the file to vanish entirely, but earlier snapshots keep it.
             Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
             Ok(())
         })
@@ -105,6 +108,7 @@ async fn write_input(
     if let Some(version) = if_version {
         options = options.if_version(version);
     }
+    // If the write creates the file, the file gets the mode of the local source without the umask, as with cp(1).
     let mode = client.new_mode(path, modes::of_source(&args.file)).await?;
 
     match client.write_from(path, input, options.mode(mode)).await {

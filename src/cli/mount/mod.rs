@@ -9,9 +9,10 @@
 //!
 //! When keelfs itself starts a mount's process, it passes hidden flags:
 //!
-//! * `--own-session`: detach from the terminal.
+//! * `--own-session`: detach from the terminal. keelfs always passes this flag, so it also marks such a process.
 //! * `--tell`: report progress and errors to the parent process, which waits for them.
 //! * `--at-once`: mount before the cluster has responded. A node starts its own mount in this way.
+//! * `--log-to`: write the messages of the process to syslog, or to a file.
 
 mod background;
 pub mod files;
@@ -51,6 +52,7 @@ pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
     if let Err(error) = &mounted {
         Parent::new(args.tell).failed(error);
     }
+    // The mount has ended or failed. Leave no empty log file behind.
     if let Some(log) = &args.log_to {
         system_log::remove_if_empty(log);
     }
@@ -74,9 +76,11 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
     apply_options(&mut options, args)?;
 
-    // Check the mount point, and remove a dead mount from it. `point` is the local directory there. It is `None` in
-    // another namespace, under an automounter, and with --tell, where the parent process has done all this.
-    let point = if namespace.is_ours() && !args.tell { points::prepare(&dir)? } else { None };
+    // `prepare` checks the mount point, and removes a dead mount from it. That is skipped in another namespace, and
+    // with --tell, where the parent process has already done it.
+    let should_prepare = namespace.is_ours() && !args.tell;
+    // The local directory that the mount will hide. `None`: not prepared here, or it belongs to an automounter.
+    let point = if should_prepare { points::prepare(&dir)? } else { None };
     if let Some(point) = &point {
         // Warn if the mount will hide local files. With --at-once, the node has already logged this warning.
         if !args.at_once
@@ -84,8 +88,9 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
         {
             warn(&hidden);
         }
-        // At boot, services may start long before the cluster responds, so close the local directory now. Only root
-        // does that, because other users cannot mount on a closed directory.
+        // At boot, the mount may wait long for the cluster, while services already start and write to the local
+        // directory. So close that directory before the wait. Only root does that, because other users cannot mount on
+        // a closed directory. `mount -f` (`fake`) mounts nothing, and so closes nothing.
         let mounts_at_boot = options.retry.at_boot && !args.fake;
         if mounts_at_boot && rustix::process::geteuid().is_root() {
             point.close();
@@ -132,15 +137,17 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
 /// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    // If this machine mounts there at boot, the local directory stays closed to programs, unless the user asks with
-    // --unlock to open it. In an open directory, a container engine would create its volumes on the local disk.
+    // Normally, the local directory is opened to programs again. But if this machine mounts there at boot, programs
+    // expect the tree at that path: a container engine, for example, would create its volumes on the local disk. So
+    // such a directory stays closed, unless the user gives --unlock.
     let stays_closed = !args.unlock && points::is_permanent(&dir);
     let afterwards = if stays_closed { points::Afterwards::Unchanged } else { points::Afterwards::Open };
     points::sync_and_release(&dir, args.lazy, afterwards)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
-/// Apply the arguments of `-o`, except the certificate directory, which does not concern the kernel.
+/// Applies the arguments of `-o` to `options`. `tls=DIR` is left out: it names the certificate directory, which
+/// [`MountArgs::keys_directory`] reads instead.
 fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
     // The parser of the command line has split the options at every comma, even inside quotes. So join them, and split
     // them again with respect for quotes.

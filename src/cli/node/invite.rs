@@ -46,12 +46,12 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let remote = find::cluster(&args.remote)?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
-    // The invitation passes on those mount options of this machine on which all machines should agree, such as
-    // `write-behind`. `lacking` considers only such options, and returns those that its second list has and its first
-    // list lacks. With an empty first list, it picks them out of this machine's options.
+    // Pass on those mount options of this machine on which all machines should agree, such as `write-behind`. `lacking`
+    // compares only such options. Here it returns those that a new machine without any options would lack.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
-        let no_options = "";
-        invitation.options = mount_options::lacking(no_options, &settings.options.join(",")).join(",");
+        let options_of_new_machine = "";
+        let options_of_this_machine = settings.options.join(",");
+        invitation.options = mount_options::lacking(options_of_new_machine, &options_of_this_machine).join(",");
     }
     let invitation = invitation.encode();
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
@@ -81,15 +81,17 @@ struct CertificateRow {
     /// When the certificate was issued, in the form of RFC 3339 like `expires`.
     invited: String,
     expires: String,
-    /// Whether the certificate was ever used. `None`: no use is known, but nodes of earlier releases record none.
+    /// Whether the certificate was ever used. `None`: no use is recorded, but there may have been one, because nodes of
+    /// earlier releases record no uses.
     used: Option<bool>,
     /// The nodes that have run with this certificate.
     nodes: Vec<String>,
 }
 
 async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) -> ExitResult {
-    // The registry has the ledger, and the nodes that were asked for it. If the cluster cannot be asked, the CA's own
-    // copy of the ledger is shown.
+    // Ask the nodes for their copies of the ledger. The registry has the merged ledger, and the outcome for each node.
+    // The CA's directory has a copy of the ledger too. If this machine has that directory, its copy is merged in, or is
+    // shown alone if the cluster cannot be asked.
     let of_cluster = async { Registry::of_cluster(&find::cluster(remote)?, authority).await };
     let registry = match of_cluster.await {
         Err(why) if authority.exists() => {
@@ -121,6 +123,7 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
 impl CertificateRow {
     fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> CertificateRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
+        // The ledger pairs the address of each node with the serial numbers of the certificates that it has run with.
         let uses_by_nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
         let node_addresses = uses_by_nodes.filter_map(|(_, address)| address.parse::<NodeAddress>().ok());
         let is_used = ledger.is_used(&holder.serial);

@@ -32,18 +32,19 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
 
 fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResult {
     let SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule } = outcome;
-    let name = machine.name_of_keys();
+    let certificate_name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
-    // `tolerance` says how many nodes may fail, and a client has it too. It is missing only if this machine's node does
-    // not run, because the machine has no service to start it. The user must then start the node with this command.
-    let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
+    // `setup::run` asks the cluster for `tolerance`: how many nodes may fail. It skips that step only if this
+    // machine has a node, but no systemd service to start the node. The user must then start the node by hand.
+    let needs_manual_start = tolerance.is_none();
+    let start = needs_manual_start.then(|| format!("keelfs serve --config {SETTINGS}"));
 
     let role = match node {
         Some(node) if is_witness => format!("node {node}, a witness"),
         Some(node) => format!("node {node}"),
         None => "a client".into(),
     };
-    let keys = name.as_ref().map(|name| format!(", with the certificate named {name}")).unwrap_or_default();
+    let keys = certificate_name.as_ref().map(|name| format!(", with the certificate named {name}")).unwrap_or_default();
     let mut lines = vec![format!("This machine is {role}{keys}.")];
     if let Some(start) = &start {
         lines.push(format!("No service of systemd starts it. Run, now and at each boot: {start}"));
@@ -78,8 +79,8 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     let voters = tolerance.as_ref().map(|tolerance| tolerance.voters);
     let may_fail = tolerance.as_ref().map(|tolerance| tolerance.may_fail);
     let object = json!({
-        "node": node, "name": name, "mount": machine.mount.as_deref().map(Path::to_string_lossy), "voters": voters,
-        "may_fail": may_fail, "authority": authority, "start": start, "witness": is_witness,
+        "node": node, "name": certificate_name, "mount": machine.mount.as_deref().map(Path::to_string_lossy),
+        "voters": voters, "may_fail": may_fail, "authority": authority, "start": start, "witness": is_witness,
     });
     output.show(&object, || lines.join("\n"))
 }

@@ -16,8 +16,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 impl Copier<'_> {
-    /// Copies one file, and returns its size. `item` has the attributes of `from`. A symbolic link at `to` is followed
-    /// only if the user has named that path (`is_named`).
+    /// Copies one file, and returns its size. `item` has the attributes of `from`.
+    ///
+    /// `is_named`: the user has named `to` itself as the target, and not a directory above it. Only then is a symbolic
+    /// link at `to` followed. Any other link is replaced: this `cp` may have created it, and it could lead out of the
+    /// directory that the user has named.
     pub async fn download(&self, from: &TreePath, to: &Path, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
@@ -32,8 +35,8 @@ impl Copier<'_> {
             // `install` lets an existing target keep its owner, its mode and its other names.
             modes::install(copy, &target).context(failed)?;
         } else if has_other_names {
-            // `install` writes into the target's inode, so that its other names get the new content too. So the
-            // attributes of the source are set on the target, and not on the copy.
+            // The other names must get the new content too, so `install` writes into the target's inode, and discards
+            // the copy. It is therefore the target that needs the attributes of the source.
             modes::install(copy, &target).context(failed)?;
             set_local(&target, item).context(failed)?;
         } else {

@@ -38,12 +38,13 @@ pub fn disk_space(data: &Path) -> Finding {
         Err(why) => return check.skipped(format!("cannot read {}: {why}", data.display())),
     };
     let free = disk.f_bavail * disk.f_frsize;
-    if lacks_inodes(&disk) && free >= SPACE_MIN_BYTES {
+    let has_enough_bytes = free >= SPACE_MIN_BYTES;
+    if lacks_inodes(&disk) && has_enough_bytes {
         let found = format!("the file system of {} has no free inode", data.display());
         return check.bad(found, "find the programs that keep so many files there, with `du --inodes -x`");
     }
     let found = format!("{} free for {}", size(free), data.display());
-    check.good_if(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
+    check.good_if(has_enough_bytes, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
 
 /// Checks how long a sync takes in the data directory. The file for this has no name, so nothing is left behind.
@@ -108,8 +109,8 @@ fn hard_limit_of_open_files(pid: u32) -> Option<u64> {
     soft_and_hard.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Checks this machine's nightly backup. If that is turned off, another machine may make the backups. So a node then
-/// gets only a hint, and any other machine gets no finding.
+/// Checks this machine's nightly backup. It is no fault if that is turned off, because another machine may make the
+/// backups. A node then gets a good finding that says how to turn it on, and any other machine gets no finding.
 pub fn backup(is_node: bool) -> Option<Finding> {
     const ADVICE: &str = "mend the cause, and run `keelfs nightly run`";
     const HINT: &str = "this machine makes no nightly backup; turn it on with `keelfs nightly on DIR`";
@@ -167,9 +168,8 @@ pub fn fuse() -> Vec<Finding> {
 pub fn memory() -> Finding {
     let Some(memory) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
     let found = format!("{} of {} are in use", size(memory.used), size(memory.bytes));
-    // Memory counts as nearly used up from 90 % on. A caller that measures repeatedly passes its previous result to
-    // `is_close`, which then keeps warning down to 80 %. This check measures only once, and so has no previous result.
-    let was_close = false;
-    let is_close = memory.is_close(was_close);
-    Check::Memory.good_if(!is_close, found, "end other programs, or give the machine more memory")
+    // The threshold is 90 %. It would be lower after an earlier warning, but this check measures only once.
+    let has_warned_before = false;
+    let is_nearly_used_up = memory.is_close(has_warned_before);
+    Check::Memory.good_if(!is_nearly_used_up, found, "end other programs, or give the machine more memory")
 }

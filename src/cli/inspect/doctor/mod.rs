@@ -45,11 +45,14 @@ const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let local = Arc::new(find::node(&args.local)?);
-    // A directory that `--data` names is checked even if it is missing. The default one exists only on a node.
-    let has_data = args.local.data.is_some() || local.data.exists();
-    let data = has_data.then(|| local.data.clone());
-    // The certificate directory is that of `--tls`, or else of `KEELFS_TLS`, or else of the settings.
-    let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
+    // A directory that `--data` names is checked even if it is missing. Without that flag, a missing directory only
+    // means that this machine has no node.
+    let should_check_data = args.local.data.is_some() || local.data.exists();
+    let data = should_check_data.then(|| local.data.clone());
+    // The certificate directory is that of `--tls`, or else of `KEELFS_TLS`, or else of the settings. If the variable
+    // applies, `local.keys` returns `None`, and `keys_directory` reads the variable.
+    let keys_of_flag_or_settings = local.keys(args.remote.tls.as_deref());
+    let keys = client::keys_directory(keys_of_flag_or_settings.as_deref())?;
     let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
 
     let (machine, connections) =
@@ -70,11 +73,11 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Removes the findings that would distract from the real problem. `is_superseded`: `keelfs recover` has replaced the
-/// cluster of this machine's node.
+/// Removes the findings that would distract from the real problem. `is_superseded`: `keelfs recover` has created a new
+/// cluster from the data of another node, while this machine's node still belongs to the old cluster.
 fn drop_misleading(findings: &mut Vec<Finding>, is_superseded: bool) {
-    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps, so the other
-    // findings are dropped if the check of the service has given such advice.
+    // A superseded node can neither connect nor mount, and advice about connections or mounts would not change that.
+    // Only the advice from the check of its service helps. So if there is such advice, drop the findings of symptoms.
     if is_superseded && has_failed(findings, Check::Service) {
         findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
     }
@@ -168,6 +171,8 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     // An overview that has timed out is missing, like one that has failed.
     let overview = overview.unwrap_or(None);
 
+    // A client's mounts start with a stored list of nodes. `check_responses` compares that list with the members, to
+    // find out whether it is outdated. The list says nothing about another cluster that the user has named.
     let client_list = if is_own_cluster { nodes_of_this_client() } else { None };
     let mut findings = nodes::check_responses(&probes, overview.as_ref(), client_list);
     match &overview {
@@ -215,10 +220,11 @@ fn schedules(overview: &Overview) -> Option<Finding> {
     }))
 }
 
-/// Programs find the snapshots in the virtual directory `.snapshots`. The finding is bad if a real directory of that
-/// name hides them. If none does, the finding is good, and mentions who can read old files in `.snapshots` by default.
-/// That risk does not make the finding bad, because a mount option removes the risk, and the options of other machines
-/// are unknown. `None`: no snapshot is known.
+/// Checks that programs can reach the snapshots, which appear in the virtual directory `.snapshots`. The finding is bad
+/// if a real directory of that name hides them. `None`: there are no snapshots, or the cluster cannot be asked.
+///
+/// A good finding also mentions a risk: who can read old files in `.snapshots` by default. A mount option removes the
+/// risk, but this check does not know the options of other machines, and so does not call the risk a fault.
 async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
     let tree = remote.tree().await.ok()?;
     if tree.snapshots().await.ok()?.is_empty() {

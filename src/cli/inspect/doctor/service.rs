@@ -20,11 +20,13 @@ const CHECK: Check = Check::Service;
 const RESTART: &str =
     "run `systemctl restart keelfs`, unless `keelfs status` shows that another node is down, full or behind";
 
-/// Checks that this machine's node runs. `None`: this machine is not meant to run a node.
+/// Checks that this machine's node runs. `None`: the package's service is not meant to run the node of `local`.
 pub fn check(local: &Local) -> Option<Finding> {
     if local.needs_root() {
         return Some(CHECK.bad("this user cannot check the node and its certificate", "run `sudo keelfs doctor`"));
     }
+    // The service runs only the node of the package's settings file. There is nothing to check if that file is missing,
+    // or if `--config` or `--data` has named another node.
     let settings = local.settings_of_package()?;
     let data = &settings.data;
     if !DataDirectory::exists(data) {
@@ -43,8 +45,8 @@ pub fn check(local: &Local) -> Option<Finding> {
 /// The finding for a machine without a data directory. `None`: the machine is a client, which needs none, or its
 /// certificate cannot be loaded.
 fn without_data(settings: &Settings) -> Option<Finding> {
-    let keys = settings.tls.as_deref().filter(|keys| keys.exists());
-    let Some(keys) = keys else {
+    // `keelfs setup` gives a certificate to nodes and clients alike, so a machine without one has not been set up.
+    let Some(keys) = settings.tls.as_deref().filter(|keys| keys.exists()) else {
         let found = "this machine is not set up. To join a cluster, also after a reinstallation, run \
                      `keelfs setup --invitation -`";
         return Some(CHECK.skipped(found));
@@ -79,6 +81,7 @@ fn check_unit(data: &Path) -> ExitResult<Finding> {
     } else if at_boot != "enabled" {
         CHECK.bad("the node runs, but will not start at the next boot", "run `systemctl enable keelfs`")
     } else if Daemon::open(pid, &Service::AnyNode).is_some_and(|node| node.is_outdated()) {
+        // The executable file was replaced while the node ran, as in an upgrade.
         CHECK.bad("the node runs another program than the installed one", RESTART)
     } else if are_settings_newer(&manager::node_property("ExecMainStartTimestampMonotonic")?) {
         CHECK.bad(format!("{SETTINGS} has changed since the node has started"), RESTART)

@@ -7,6 +7,8 @@
 //!
 //! A *workload* is a container or a service. A *volume* is a directory of the tree that is mounted into a workload. The
 //! kernel gives each mount of keelfs a device number, which also appears with its volumes and its open files.
+//!
+//! [`container_using`] serves another check, which asks whether any workload uses this machine's mounts at all.
 
 use super::finding::{Check, Finding};
 use crate::machine::host::engines::Engine;
@@ -74,9 +76,10 @@ fn on_replaced_mounts() -> Option<Finding> {
 /// started before the mount existed.
 fn on_local_directories() -> Option<Finding> {
     let mounts_of_machine = workloads::mounts_of(std::process::id());
-    let devices: BTreeSet<_> = mounts_of_machine.iter().map(|mount| mount.device).collect();
-    // `local_view` finds out whether the process sees the directory that the keelfs mount with this device hides.
-    let is_user = |pid: &u32| devices.iter().any(|device| workloads::table_of(*pid).local_view(*device).is_some());
+    let keelfs_devices: BTreeSet<_> = mounts_of_machine.iter().map(|mount| mount.device).collect();
+    // Whether the process's table of mounts shows the local directory that the keelfs mount with this device hides.
+    let sees_directory_under = |pid: u32, device| workloads::table_of(pid).local_view(device).is_some();
+    let is_user = |pid: &u32| keelfs_devices.iter().any(|device| sees_directory_under(*pid, *device));
     let users = list_of(Workload::all().iter().filter_map(Workload::main_process).filter(is_user))?;
     Some(Check::Mounts.bad(
         format!("the local directory under a mount is seen, in place of the mount, by {users}"),
@@ -119,8 +122,9 @@ pub fn container_using(points: &[PathBuf]) -> Option<String> {
         }
     }
 
-    // The search above misses named volumes, and the containers of other engines. The kernel's tables of mounts show
-    // those too. This search does not need `points`, because `mounts_of` returns only keelfs mounts.
+    // The search above knows a volume only by a source path in `points`. It misses named volumes, and the containers of
+    // other engines. So also look at the keelfs mounts that each running workload sees. Such a mount is a volume,
+    // unless it is only a copy of one of the machine's own mounts.
     let mounts_of_machine = workloads::mounts_of(std::process::id());
     let has_volume = |pid: &u32| workloads::mounts_of(*pid).iter().any(|mount| !mount.mirrors(&mounts_of_machine));
     Workload::all().iter().filter_map(Workload::main_process).find(has_volume).and_then(name_of)
