@@ -75,7 +75,8 @@ fn reworded_for_file(error: &clap::Error) -> String {
     line.trim_start_matches("error: ").replace("required arguments", "settings").replace("--", "")
 }
 
-/// Inserts the settings that `argv` lacks after the word `serve`, and parses the result.
+/// Adds the settings to the command line `argv`, and parses the result. A setting whose flag is already in `argv` is
+/// left out, so that the command line wins.
 fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
     // The first parse only finds out which flags the command line has.
     let given = CommandLine::command().try_get_matches_from(&argv)?;
@@ -85,6 +86,7 @@ fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<Serv
     let missing = settings.into_iter().filter(|setting| !is_given(&setting.id));
     let flags_of_file: Vec<OsString> = missing.flat_map(|setting| setting.argv).collect();
 
+    // The flags of a subcommand must follow its name. That name has no fixed position, as in `keelfs --json serve`.
     let after_serve = argv.iter().position(|arg| arg == SERVE).map_or(argv.len(), |at| at + 1);
     argv.splice(after_serve..after_serve, flags_of_file);
 
@@ -233,11 +235,16 @@ pub fn template() -> String {
 fn example(arg: &Arg) -> String {
     let default = arg.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
     let form = || arg.get_value_names().and_then(|names| Some(names.first()?.to_string())).unwrap_or_default();
+    if is_switch(arg) {
+        return "true".into();
+    }
+    if is_list(arg) {
+        return format!("[{:?}]", form());
+    }
     match default {
-        _ if is_switch(arg) => "true".into(),
         Some(number) if is_number(arg) => number,
-        _ if is_list(arg) => format!("[{:?}]", form()),
-        default => format!("{:?}", default.unwrap_or_else(form)),
+        Some(text) => format!("{text:?}"),
+        None => format!("{:?}", form()),
     }
 }
 

@@ -39,12 +39,13 @@ pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
 /// Check a path that is removed or moved: it must end with the file's own name, and with a slash only if the file is a
 /// directory.
 pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
-    // The first two errors object to the name by which the user calls the file. The root has no name that the user
-    // could give instead, so these errors do not apply to it.
+    // `/app/.` does not end with the directory's own name, so the user is asked to write `/app`. The root has no name
+    // for which to ask, and is exempt from this check and the next.
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
-    // An alias is a local path whose last name only leads to the file: a mount point, or a link followed by a slash.
+    // The user may have typed a local path, which was then translated to `path`. That local path is an *alias* if its
+    // last name is not the file's name in the tree, but a mount point, or a link followed by a slash.
     if path.spelling().is_alias && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
     }
@@ -77,12 +78,13 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
 pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> ExitResult {
     let is_same = match tree.real_path(link).await {
         Ok(real) => {
-            // A path that is no link leads to itself, and a link that leads to no file destroys nothing.
-            let leads_there = link != to && real == *to;
-            leads_there && inode(tree, to).await?.is_some()
+            // `real` is `link` itself if `link` is no symbolic link.
+            let is_link_to_target = link != to && real == *to;
+            // If there is no file at `to`, nothing can be destroyed.
+            is_link_to_target && inode(tree, to).await?.is_some()
         }
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.during("find", link).into()),
-        // The tree cannot follow the link, but the link may lead back into the tree through a mount.
+        // `real_path` fails for a link that leaves the tree. Such a link may still lead to `to` through a mount.
         Err(_) => match target_inode(tree, link).await? {
             None => false,
             Some(target) => inode(tree, to).await? == Some(target),
@@ -108,14 +110,16 @@ pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<I
 
 /// The inode number that a local file has in the tree. `None`: the file is on no mount of this tree.
 ///
-/// A mount tells its cluster in its *origin*, an extended attribute. If the mount's cluster or this client's is
-/// unknown, the mount may show this tree, and so counts as a mount of it.
+/// This machine may have mounts of several clusters. Each mount names its cluster in its *origin*, an extended
+/// attribute. The file counts as part of this tree unless its mount is known to be of another cluster.
 pub fn mounted_inode(tree: &Client, file: Statx) -> Option<Ino> {
     let mount = our_mounts().find(|mount| u64::from(mount.id) == file.stx_mnt_id)?;
-    let cluster = tree.proxy.nodes().cluster();
-    // A later mount at the same path may cover this one, and answer in its place. The device tells the two apart.
+    // The id is nil if this client does not know its cluster.
+    let own_cluster = tree.proxy.nodes().cluster();
+    // The origin is read by path. If a later mount covers `mount` at that path, the origin is that of the later mount.
+    // It then names another device, and is ignored.
     let origin = origin_at(mount.path).filter(|origin| origin.device == Some(mount.device));
-    let is_foreign = !cluster.is_nil() && origin.is_some_and(|origin| origin.cluster != cluster.as_u128());
+    let is_foreign = !own_cluster.is_nil() && origin.is_some_and(|origin| origin.cluster != own_cluster.as_u128());
     (!is_foreign).then_some(Ino(file.stx_ino))
 }
 
@@ -134,9 +138,13 @@ pub fn is_directory(local: &Statx) -> bool {
 
 /// The file of this machine to which `link` leads, if the link leaves the tree.
 pub async fn outside_target(tree: &Client, link: &TreePath) -> Option<Statx> {
-    // `way_out` gives the local path to which a link with an absolute target leads. It gives none for other links, such
-    // as one whose `..` leads above the root. Then take the link's own path in a mount, and let the kernel follow it.
-    let local = tree.way_out(link).await.or_else(|| local_path(link))?;
+    let local = match tree.way_out(link).await {
+        // The link has an absolute target, which is a local path already.
+        Some(target) => target,
+        // A relative target can leave the tree too, if its `..` leads above the root. Where it leads depends on the
+        // mount point, so let the kernel follow the link from the link's own path in a mount.
+        None => local_path(link)?,
+    };
     local_target(&local)
 }
 

@@ -69,12 +69,13 @@ impl CopyPath {
         // The parsed paths ignore a final `/` or `/.`, so look at the end of the argument itself.
         let last_part = bytes.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_directory = matches!(last_part, b"" | b"." | b"..");
-        // `file_name` and `split` would take `DIR` as the name of `DIR/.`, so that case needs its own arm. `file_name`
-        // gives `None` for `DIR/..` by itself, and a path in the tree contains no `..`.
         let name = match &endpoint {
+            // `DIR/.` gets no name, although its parsed path ends with the name `DIR`.
             _ if last_part == b"." => None,
+            // `file_name` gives `None` for the root and for `DIR/..`.
             Endpoint::Local(path) => path.file_name().map(|name| name.as_bytes().to_vec()),
-            Endpoint::Tree(path) => path.split().map(|(_, name)| name.to_vec()),
+            // `TreePath::split` gives `None` for the root. A path in the tree contains no `..`.
+            Endpoint::Tree(path) => path.split().map(|(_parent, name)| name.to_vec()),
         };
         Ok(CopyPath { endpoint, is_directory, name })
     }

@@ -26,8 +26,10 @@ use std::net::SocketAddr;
 pub fn start(args: StartArgs, output: Output) -> ExitResult {
     // Refuse wrong options before anything is created.
     mount_options(&args.options)?;
-    // The lock needs the directory, so the directory of a new cluster is created first.
-    if !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir) {
+    // The lock needs the directory, so the directory of a new cluster is created first. `check_directory` refuses a
+    // directory that has other files.
+    let is_new_cluster = !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir);
+    if is_new_cluster {
         check_directory(&args.at.dir)?;
         fs::create_dir_all(&args.at.dir).context(|| format!("cannot create {}", args.at.dir.display()))?;
     }
@@ -48,14 +50,16 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
         check_mount_point(&cluster, path)?;
     }
     bring_up(&cluster, &all, args.timeout)?;
-    // The root directory of a new tree belongs to root. If another user has created this cluster, give that directory
-    // to the user, who could otherwise not write to the mount.
-    if cluster.is_own() && !rustix::process::geteuid().is_root() {
+    // The root directory of a new tree belongs to the user root, so an ordinary user could not write to the mount of
+    // their own cluster. Give that directory to the user who has created the cluster.
+    let is_creator = cluster.is_own();
+    if is_creator && !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
         block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
 
-    // Even with TLS, each node of a trial cluster also serves the cs733 protocol, which has no authentication.
+    // A user who asks for TLS expects that only holders of a certificate get access. But each node of a trial cluster
+    // also serves the cs733 protocol, which has no authentication.
     if args.tls {
         warn(CS733_WARNING);
     }
@@ -85,7 +89,8 @@ fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
         is_outdated |= mount_options(&[options]) != mount_options(wanted);
     }
-    // If `cluster.toml` has no options, there is no `-o` to advise. `-o defaults` is saved like any other option.
+    // The warning repeats the last `-o` that the user has given, and so needs one. `wanted` is empty only if there was
+    // none: `-o defaults` does not clear the list, but is saved as the option `defaults`.
     if is_outdated && !wanted.is_empty() {
         let option = format!("-o {}", shell_word(wanted.join(",").as_ref()));
         warn(&format!(
@@ -140,7 +145,8 @@ fn asks_for_other_ports(args: &StartArgs, node: &NodeConfig) -> bool {
     let differs = |base: Option<u16>, address: Option<SocketAddr>| {
         base.zip(address).is_some_and(|(base, address)| u64::from(base) + node.id != u64::from(address.port()))
     };
-    // Of the three ports, `cluster start` leaves out only that for metrics, unless its base port is given.
+    // A node has a port for metrics only if the cluster was created with `--metrics-base-port`. Asking for that port
+    // later is a change too, which `differs` does not see. The other two ports have defaults.
     let adds_metrics = args.metrics_base_port.is_some() && node.metrics.is_none();
     adds_metrics
         || differs(args.base_port, Some(node.address))

@@ -3,9 +3,9 @@
 //! While the cluster is in use, its replicas are never all at the same index. So each replica reports the hash that its
 //! state had at one index: the highest that any of them had applied when the check began.
 //!
-//! With `--data`, all nodes also make a *scrub* at the same time: each reads and verifies everything that it stores.
-//! With `--repair`, they also repair damaged data with copies from the other nodes. Different damage on several nodes
-//! can be repaired, as long as one node has an intact copy.
+//! With `--data`, the comparison is followed by a *scrub* on all nodes in parallel: each reads and verifies everything
+//! that it stores. With `--repair`, the nodes also repair damaged data with copies from the other nodes. Different
+//! damage on several nodes can be repaired, as long as one node has an intact copy.
 
 use crate::cli::args::CheckArgs;
 use crate::cli::find;
@@ -47,6 +47,7 @@ struct NodeResult {
     /// Names a file of the node's data directory that the node would lack at its next start, for example because
     /// somebody has deleted it. A scrub does not notice that while the node still has the file open.
     data_missing: Option<String>,
+    /// The node did not respond when the check began. A node that fails later has only an `error`.
     #[serde(skip)]
     is_down: bool,
     #[serde(skip)]
@@ -80,6 +81,7 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     let mut comparison = compare(&remote, &reports, index).await;
     if args.data || args.repair {
         scrub_all(&remote, &mut comparison.nodes, args.repair).await;
+        // `data_missing` dates from before the scrubs, and a repair may have brought the file back since.
         if args.repair && comparison.nodes.iter().any(|node| node.data_missing.is_some()) {
             refresh_missing_files(&remote, &roster, &mut comparison.nodes).await;
         }
@@ -106,7 +108,8 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         state_hash: None,
         error: report.error.clone(),
         broken: None,
-        // The node's last scrub was not requested by this check, so it is shown only if it has left damage unrepaired.
+        // Nodes also scrub by themselves. The result of such an earlier scrub is shown only if it has left damage
+        // unrepaired. If this check requests a scrub, `scrub_all` replaces the result.
         scrub: report.scrub.clone().filter(|scrub| scrub.damaged > scrub.mended),
         data_missing: report.data_missing.clone(),
         is_down: !report.responds(),
@@ -175,7 +178,7 @@ async fn refresh_missing_files(remote: &Remote, roster: &Roster, nodes: &mut [No
 
 /// Identifies a scrub that this process has requested from a node.
 struct ScrubRequest {
-    /// The random number of the node's current start. If the node restarts, the scrub is lost.
+    /// The node's *run*: a random number that changes with each start of the node. A restart loses the scrub.
     run: u64,
     /// The number that the node has given the request. A node begins to count again in each run.
     number: u64,
@@ -217,8 +220,8 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
         let is_late = Instant::now() + POLL_INTERVAL >= deadline;
         match hash {
             Ok(Some(hash)) => return Ok(hash),
-            // At the deadline, this message also replaces the request's own error, which would wrongly say that the
-            // cluster has no majority.
+            // This arm also takes a request that has failed at the deadline. The client words any timeout as a lack of
+            // a majority, which would be wrong here: only this one node was asked.
             _ if is_late => return Err(format!("it has not reported index {index} in time")),
             // The node has not applied the index yet.
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
@@ -290,17 +293,17 @@ fn conclusion(comparison: &CheckReport, was_repaired: bool) -> ExitResult {
 /// The advice for damaged data. It tells the user to restore or delete files only when no node is left that could have
 /// an intact copy. Witnesses do not count, because they do not keep the contents of files.
 fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
-    let mut data_nodes = nodes.iter().filter(|node| !node.is_witness);
+    let data_nodes = || nodes.iter().filter(|node| !node.is_witness);
     if !was_repaired {
         "Run `keelfs check --repair`"
-    } else if data_nodes.clone().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
+    } else if data_nodes().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
         // Some data node has read all its data, and has no damage left.
         "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
          replace the damaged node (docs/membership.md)"
-    } else if data_nodes.clone().any(|node| node.is_down) {
+    } else if data_nodes().any(|node| node.is_down) {
         "A node that is down may have an intact copy: start it, and repeat this command. If that node is lost, take the \
          files that are damaged on all other data nodes: restore them from a backup, or delete them, and repeat this command"
-    } else if data_nodes.any(|node| node.error.is_some()) {
+    } else if data_nodes().any(|node| node.error.is_some()) {
         "A node that has not read its data may have an intact copy: repeat this command. If that node is new, it may be \
          waiting for this very data: remove it with `keelfs member remove`, and repeat this command"
     } else {
@@ -309,8 +312,8 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     }
 }
 
-/// The advice for a node with a broken invariant. A new node copies the state of another one, so a replacement helps
-/// only if some state is intact.
+/// The advice for a node with a broken invariant. A node that replaces it copies its state from the remaining nodes, so
+/// a replacement helps only if one of them is intact.
 fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     if nodes.iter().any(|node| node.error.is_none() && node.broken.is_none()) {
         "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it with \
@@ -386,6 +389,8 @@ fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     }
     let highest_count = counts.values().max().copied().unwrap_or(0);
     let nodes_without_hash = nodes.iter().filter(|node| node.state_hash.is_none()).count();
+    // A reported hash can still win or tie if all nodes without a hash turn out to have it. The most frequent hash
+    // always can, so a second such hash makes the result uncertain.
     let possible_winners = counts.values().filter(|count| **count + nodes_without_hash >= highest_count).count();
     if possible_winners > 1 {
         return None;

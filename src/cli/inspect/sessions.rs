@@ -44,7 +44,8 @@ pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: b
     [format!("{changes:.decimals$}"), size(bytes as u64)]
 }
 
-/// The error for a failed query of `what`. Nodes of earlier releases do not know these queries.
+/// The error for a failure to list `what`, which is "sessions" or "locks". A node of an earlier release does not know
+/// the queries for these lists, and refuses them as `Unsupported`.
 pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     match failure {
         Failure::Refused(Refusal::Unsupported) => ExitError::failed(format!(
@@ -113,7 +114,8 @@ fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientR
     ]
 }
 
-/// The cell for a delegation: the path of its oldest inode, and the number of its other inodes.
+/// The cell for a delegation. A delegation may cover many inodes, but the node reports the path of only one, the
+/// oldest. The cell has that path, and the number of the other inodes.
 fn borrowed_cell(delegation: &DelegationEntry) -> String {
     match delegation.inodes {
         ..=1 => for_stdout(&delegation.path),

@@ -25,7 +25,8 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
     let what = || "cannot start a keelfs process".to_string();
     let mut command = Command::new(std::env::current_exe().context(what)?);
     command.args(argv(args, dir, &log)?).current_dir("/");
-    // The child gets its certificate directory as an argument, so it must not use the variable.
+    // If the environment names a certificate directory, `argv` has passed it on as `--tls`, with an absolute path. The
+    // variable itself may have a relative path, which would be wrong in the child's working directory.
     command.env_remove(KEYS_VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = log.attach(&mut command)?.spawn().context(what)?;
 
@@ -36,7 +37,7 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
             MountProgress::Mounted => return show(args, dir, &child, &log, output),
             MountProgress::Waiting(why) => warn(&format!("{why}; trying again")),
             MountProgress::Warning(text) => warn(&text),
-            // The child has not mounted yet. It keeps trying, and this process need not wait for that.
+            // The child has not mounted yet. It keeps trying, but sends no further reports.
             MountProgress::Leaving(why) => return still_trying(dir, &why, retry, &log),
             MountProgress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
         }
@@ -46,8 +47,11 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
     Err(ExitError::failed(format!("cannot mount at {}: its process ended ({status}); see {log}", dir.display())))
 }
 
-/// The arguments of the child. Keep the order of the first four: `keelfs cluster` finds the processes of its mounts by
-/// these four arguments and by `--cluster`.
+/// The arguments of the child. `--own-session` detaches the child from the terminal, `--tell` makes it report its
+/// progress, and `--source` is the device name that the mount gets in the table of mounts.
+///
+/// Keep the order of the first four arguments: `keelfs cluster` finds the processes of its mounts by these four and by
+/// `--cluster`.
 fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     let mut argv: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
     argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
@@ -101,7 +105,7 @@ fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
 /// here are passed on. Any other end of the child, as by a signal, becomes the general [`Exit::Failed`].
 fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
-    let known =
-        [Exit::Usage, Exit::NotFound, Exit::Unavailable].into_iter().find(|exit| Some(*exit as i32) == status.code());
-    Ok(known.unwrap_or(Exit::Failed))
+    let passed_on = [Exit::Usage, Exit::NotFound, Exit::Unavailable];
+    let exit = passed_on.into_iter().find(|exit| Some(*exit as i32) == status.code());
+    Ok(exit.unwrap_or(Exit::Failed))
 }

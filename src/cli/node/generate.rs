@@ -20,6 +20,7 @@ pub fn generate(dir: &Path) -> ExitResult {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
 
+    // DIR may already have a `keelfs.toml` that the user has edited, which must not be overwritten.
     let mut settings_file = dir.join("keelfs.toml");
     let template = config::template();
     if std::fs::read(&settings_file).is_ok_and(|old| old != template.as_bytes()) {

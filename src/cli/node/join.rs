@@ -15,6 +15,7 @@ use serde_json::json;
 /// `keelfs join`
 pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
     let local = find::node(&args.new.local)?;
+    // Connect with the certificate of this machine's node, unless the user gives another one.
     let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, witness, .. } = args;
     let (becomes, outlook) = if learner {
@@ -33,11 +34,12 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
                 Some(address) => address,
                 None => local.address()?,
             };
-            // The check takes the member that a new node replaces. `keelfs join` only adds a node.
+            // `keelfs join` only adds a node, and replaces no member.
             let replaced_node = None;
             check_new_address(&remote, &node_address, replaced_node).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
-            new_node(&remote, &local.data, new.name, &node_address, role, &format!("join as {node_address}")).await?
+            let action_in_errors = format!("join as {node_address}");
+            new_node(&remote, &local.data, new.name, &node_address, role, &action_in_errors).await?
         }
     };
     show_new_node(&remote, &local, id, output, outlook).await

@@ -51,8 +51,8 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
 /// Open the log as a start of the node would, but without changing a byte of it.
 pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     let disk = ReadOnlyDisk::open(&directory.log()).context(|| format!("cannot read {}", directory.log().display()))?;
-    // Nothing is appended here. So the log needs no thread for its writer, which `Pumped` leaves out, and no cache of
-    // recent entries.
+    // Nothing is appended here, so the log needs neither a cache of recent entries nor a running writer. With `Pumped`,
+    // the log starts no thread for its writer.
     let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
@@ -124,8 +124,8 @@ fn add_content(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()
             object["command"] = command.unwrap_or_else(|_| format!("{:?}", request.command).into());
             bytes_to_text(&mut object["command"]);
             if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = &request.command {
-                // A mount with write-behind sends many commands inside one `Queued`. These inner commands serialize as
-                // bytes, so replace each by its own JSON.
+                // A mount with write-behind sends many commands inside one `Queued`. `Change` serializes each inner
+                // command as an encoded byte string, which nobody could read. Replace it by the command's own JSON.
                 for (at, change) in changes.iter().enumerate() {
                     let shown = &mut object["command"]["Queued"]["step"]["Changes"][at]["command"];
                     *shown = serde_json::to_value(&change.command)?;

@@ -45,6 +45,7 @@ pub fn init(args: InitArgs, output: Output) -> ExitResult {
         members.insert(node, own_address);
     }
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
+    // `joins` is for a node that is added to an existing cluster. This node is one of the founders.
     DataDirectory::init(InitOptions { data: data.clone(), cluster, node, members, joins: false })?;
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "node": node }), || {
         format!("{} is node {node} of cluster {cluster}. Start it with: {}", data.display(), local.start_command())
@@ -58,7 +59,7 @@ pub fn serve(args: ServeArgs) -> ExitResult {
 }
 
 fn run(args: &ServeArgs) -> ExitResult {
-    // `keelfs cluster` starts its nodes with this flag, which asks for a process session as in setsid(2).
+    // `keelfs cluster` starts its nodes with this flag, so that Ctrl-C and a hangup of the terminal do not end them.
     if args.own_session {
         detach_from_terminal()?;
     }
@@ -69,6 +70,7 @@ fn run(args: &ServeArgs) -> ExitResult {
         data: args.data.clone(),
         listen: args.listen,
         cs733_listen: args.cs733_listen,
+        // The node only shows this path in its status. The mount itself is passed to `run_node` below.
         mounts: mount.iter().map(|mount| mount.path.clone()).collect(),
         timing: Timing::default(),
         // `run_node` loads the certificate.
@@ -88,12 +90,13 @@ fn run(args: &ServeArgs) -> ExitResult {
 /// The mount for `--mount`. It connects to this node before trying the other members, and uses the node's certificate.
 fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
+    // `members` lists this node first.
+    let addresses = members(&directory).0;
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
     Ok(NodeMount {
         path: absolute(path)?,
         cluster: directory.cluster,
-        // `members` lists this node first.
-        nodes: members(&directory).0.iter().map(ToString::to_string).collect(),
+        nodes: addresses.iter().map(ToString::to_string).collect(),
         keys: args.tls.as_deref().map(absolute).transpose()?,
         options: args.options.clone(),
         log: if is_journal() { None } else { Some(absolute(&args.data)?.join(MOUNT_LOG)) },

@@ -36,7 +36,7 @@ pub struct BackupJob<'a> {
 /// What the backup contains.
 pub struct Saved {
     pub start: Start,
-    /// The number of names in the archive.
+    /// The number of names in the archive, which tar calls its members.
     pub members: u64,
     pub bytes: u64,
     /// What could not be saved: sockets, and damaged files.
@@ -66,8 +66,8 @@ impl BackupJob<'_> {
 
         let mut progress = Progress::new();
         let show = &mut |members, bytes| progress.count("saving", members, bytes);
-        let saved = save::save(source, self.path, start.since.map(LogIndex), &mut writer, show).await;
-        let omitted = saved.map_err(|error| self.save_error(error, &start))?;
+        let result = save::save(source, self.path, start.since.map(LogIndex), &mut writer, show).await;
+        let omitted = result.map_err(|error| self.save_error(error, &start))?;
 
         let members = writer.members;
         let bytes = writer.bytes;
@@ -82,9 +82,14 @@ impl BackupJob<'_> {
         ExitError::failed(format!("cannot write the archive{place}: {}", plain(&error)))
     }
 
-    /// Words an error of the backup. A backup of the live tree reads from a view: one node keeps the state as of
-    /// `start.entry`. So the backup fails if that node drops the view, which it reports as `SessionEnded`. The backup
-    /// also fails if that one node is silent, which the client reports as `NoMajority`, like any timeout.
+    /// The message for a backup that has failed.
+    ///
+    /// A backup of the live tree reads from a *view*: the state as of `start.entry`, which only one node keeps. Two
+    /// failures have a special meaning for such a backup:
+    ///
+    /// * `SessionEnded`: that node has dropped the view.
+    /// * `NoMajority`: that node does not respond. The client reports any timeout by this name, even if the cluster has
+    ///   a majority.
     fn save_error(&self, error: save::Error, start: &Start) -> ExitError {
         match error {
             save::Error::Archive(error) => self.write_error(error),

@@ -4,8 +4,8 @@
 //! fails: no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot. With
 //! `--data`, the files come from the [`Disk`] of a stopped node instead of a cluster.
 //!
-//! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself
-//! ends with a checksum, which `keelfs restore` demands.
+//! An incomplete archive never looks complete. An archive that is written to a file has a temporary name until it is
+//! complete. Every archive also ends with a checksum, which `keelfs restore` demands.
 
 mod destination;
 mod disk;
@@ -79,7 +79,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         }
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
-    // The archive is complete, so a file now gets its final name.
+    // The archive is complete. If it is in a file, that file now gets its final name.
     destination.keep()?;
 
     // Standard output may be redirected to a file in a mount. `/dev/stdout` is then a link to that file.
@@ -127,12 +127,13 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
 /// Writes the archive of `tree`, which shows the files as of the log index `entry`.
 async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, entry: u64) -> ExitResult<Saved> {
     let source = Source::Cluster(tree);
-    // The start is the description with which the archive begins. For an incremental backup, it also has the log entry
-    // after which changes are saved.
+    // `start` is the description with which the archive begins. For an incremental backup, `start.since` is the log
+    // entry after which changes are saved.
     let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
     if let Some(since) = job.since {
         start.since = Some(increment::entry(since, &start)?);
-        // The new archive must not replace a backup that it continues.
+        // `--to` may name an existing archive by mistake, such as that of `--since`. Overwriting a backup that the new
+        // archive continues would make the new archive useless.
         if let Some(file) = job.destination.file() {
             increment::check_replaced(file, since, &start)?;
         }

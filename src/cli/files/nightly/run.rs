@@ -89,10 +89,11 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
         let lock = tree.lock_root(LOCK_WAIT).await?;
         let done = LockedRun { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
         lock.unlock().await;
-        // If this closure fails while the cluster's disks are full, `with_all_nodes` adds advice about the cluster's
-        // space. That would mislead if the backup directory is full, so the run's error is passed inside `Ok`.
+        // If this closure fails while the cluster's disks are full, its caller adds advice about the cluster's space.
+        // That would mislead if the backup directory is full, so the run's error is passed inside `Ok`.
         Ok(done)
     };
+    // A run takes long. `with_all_nodes` gives it a client that knows all members, and so can change to another node.
     remote.with_all_nodes(work).await?
 }
 
@@ -109,11 +110,11 @@ impl LockedRun<'_> {
         let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
-        // With a scoped certificate, the saved root is only a directory of the whole tree.
-        let path = self.remote.whole_path(&TreePath::root());
+        // Archives name the saved directory by its path in the whole tree: `/`, unless the certificate is scoped.
+        let saved_path = self.remote.whole_path(&TreePath::root());
         if let Some(newest) = series.archives.last()
             && args.if_due
-            && self.can_skip_after(newest, last_run, cluster, &path)
+            && self.can_skip_after(newest, last_run, cluster, &saved_path)
         {
             report(self.tree, self.plan, |record| note_success(record, newest)).await;
             return Ok(RunOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
@@ -136,8 +137,9 @@ impl LockedRun<'_> {
         Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 
-    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`. The archive that this
-    /// machine made last never counts, because `--if-due` only avoids repeating the work of another machine.
+    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`, and not the archive that
+    /// this machine made last. `--if-due` only keeps several machines from making the same night's backup. A machine
+    /// that is started again after its own backup makes another one.
     fn can_skip_after(&self, newest: &Archive, last_run: &LastRun, cluster: Uuid, path: &str) -> bool {
         let is_own = last_run.archive.as_ref() == Some(&newest.path);
         if is_own || !self.plan.is_recent(newest, SystemTime::now()) {
@@ -153,15 +155,15 @@ impl LockedRun<'_> {
         let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
         let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
 
-        // The base is the archive that the new one continues. `Ok(None)` means that a regular full backup is due, and
-        // an error means that the newest chain cannot be continued.
-        let planned_base = self.plan.base(series, &subject, &mut progress());
-        let is_full_backup_due = planned_base == Ok(None);
-        let base = match planned_base {
-            Ok(base) => base,
+        // The base is the archive that the new one continues. A full backup has none.
+        let (base, is_full_backup_due) = match self.plan.base(series, &subject, &mut progress()) {
+            Ok(Some(base)) => (Some(base), false),
+            // There is no chain yet, or the newest chain has all its planned increments.
+            Ok(None) => (None, true),
+            // The newest chain cannot be continued, so a new chain begins before it is due.
             Err(why) => {
                 warn(&format!("{why}; a full backup begins a new chain"));
-                None
+                (None, false)
             }
         };
         let error = match self.save(series, base).await {
@@ -169,15 +171,22 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // The backup has failed, perhaps because the directory is full. If a chain is short or damaged, more than
-        // `keep` chains stay, and the extra ones may take the space that the next full backup needs. Old chains are
-        // deleted only after a successful backup, so the directory would stay full.
+        // The backup has failed, perhaps because the directory is full. That can happen even to a directory of the
+        // advised size, with space for `keep` chains and one more full backup:
+        //
+        // 1. A chain ends early and is *short*, as after `--full`, or a chain is damaged.
+        // 2. The newest `keep` chains now cover too few days, or are not all intact, so an extra chain is kept.
+        // 3. The extra chain takes the space for the next full backup, which fails.
+        // 4. Old chains are deleted only after a successful backup, so the same would happen each night.
+        //
+        // The rest of this function deals only with that case.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);
         }
-        // If a regular full backup has failed, try an incremental backup instead, which is smaller. The newest chain
-        // already has all its planned increments, so look for a base with a plan that allows longer chains.
+        // An incremental backup is smaller, and may still fit. It also lets the newer chains cover more days, until the
+        // extra chain can go. The newest chain already has all its planned increments, so look for a base with a plan
+        // that allows longer chains.
         if is_full_backup_due
             && let Ok(Some(base)) = self.plan.with_longest_chains().base(series, &subject, &mut progress())
         {

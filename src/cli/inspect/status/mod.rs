@@ -94,10 +94,12 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 
     for problem in &overview.problems {
         match problem.severity {
-            // Without a majority, the subcommand fails below, and its error replaces the critical problems.
+            // Without a majority, the error at the end of this subcommand says that no file can be read or changed.
+            // A critical problem means the same, and is not printed as well.
             Severity::Critical if !has_majority => {}
             Severity::Critical | Severity::Warning => warn(&overview.describe(problem)),
-            // A notice goes to standard output, because cron mails whatever a health probe writes to standard error.
+            // A health probe that cron runs mails whatever is on standard error. A notice can wait, and must cause no
+            // such mail, so it goes to standard output.
             Severity::Notice => output.print_text(&overview.describe(problem))?,
         }
     }
@@ -145,8 +147,8 @@ async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {
-    // If this machine's certificate is revoked, its own node still answers, but the other nodes refuse it. They may
-    // well have a majority, so the usual advice to recover the cluster would be wrong.
+    // If this machine's certificate is revoked, this machine's own node still answers, but the other nodes refuse the
+    // certificate. Those nodes may well have a majority, so the usual advice to recover the cluster would be wrong.
     if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
         return ExitError::new(Exit::Unavailable, format!("no majority accepts this machine: {why}"));
     }

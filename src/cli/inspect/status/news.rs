@@ -1,10 +1,12 @@
 //! `keelfs status --check --news FILE`: decides when cron sends the cluster's owner another message.
 //!
-//! cron runs a check each minute, and mails what it prints. A check has *news* if the problems have differed from the
-//! last message for several checks. So a reboot causes no message, a dead node causes one, and the node's return causes
-//! another. Checks are counted instead of minutes, because a wrong clock must not silence them.
+//! cron runs a check each minute, and mails what it prints. A reboot of a node should cause no message, a dead node
+//! should cause one, and the node's return another. So a check prints only if a change has lasted for several checks.
+//! Checks are counted instead of minutes, because a wrong clock must not silence them.
 //!
-//! Each check is a new process, so FILE keeps the counts. Here a difference is news when its count reaches 4:
+//! A *difference* is a problem that has appeared or vanished since the last message. Each difference has a *count* of
+//! the checks that have seen it. When a count reaches a threshold, the check has *news*: it prints a message, and all
+//! counts start over. Each check is a new process, so FILE keeps the counts. Here the threshold is 4:
 //!
 //! ```text
 //! check            1     2     3     4        5     6     7     8     9
@@ -12,6 +14,8 @@
 //! count            1     2     3     4        0     1     2     3     4
 //! message                            "down"                           "healthy"
 //! ```
+//!
+//! Check 5 finds what the message of check 4 has told, and so sees no difference.
 //!
 //! A *notice* is a problem of the lowest severity. It is not counted, and so never causes a message.
 
@@ -67,11 +71,12 @@ impl CheckHistory {
         let keys = keys(problems);
         let mut positions: Vec<usize> = (0..problems.len()).collect();
         positions.sort_by_key(|position| {
+            // A notice has no key, and is never new.
             let key_if_new = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
-            let is_told_or_notice = key_if_new.is_none();
+            let is_new = key_if_new.is_some();
             let count = key_if_new.and_then(|key| self.differences.get(key).copied());
-            // The lowest value comes first: `false` before `true`, and the worst `Severity` before the others.
-            (is_told_or_notice, problems[*position].severity, Reverse(count))
+            // The lowest value comes first, and the worst `Severity` is the lowest.
+            (Reverse(is_new), problems[*position].severity, Reverse(count))
         });
         positions
     }
@@ -98,9 +103,13 @@ impl CheckHistory {
 
     /// Lowers the counts of the differences that this check does not confirm. `present` has the keys of its problems.
     ///
-    /// A problem may come and go, as when a node crashes again and again. The owner must get one message about that:
-    /// neither none, nor one for each crash. So the count of a new problem falls slowly, and the count of a problem's
-    /// absence starts over whenever the problem is back.
+    /// A problem may come and go, as when a node crashes again and again. The owner must get exactly one message about
+    /// that. Suppose that the node is always down for two checks, and then up for one:
+    ///
+    /// * Before the message, the problem is new. If its count started over whenever the node is up, it would never
+    ///   reach a threshold of 4. So the count only falls by one: 1, 2, 1, 2, 3, 2, 3, 4.
+    /// * After the message, the problem's absence is counted. If the checks at which the node is up could add up, a
+    ///   message would call the node healthy. So this count starts over whenever the problem is back.
     fn lower_unconfirmed_counts(&mut self, present: &BTreeSet<String>) {
         let nodes_with_new_problem: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
         for (key, checks) in &mut self.differences {

@@ -86,7 +86,7 @@ async fn print_once(mut samples: Receiver<Sample>) -> ExitResult {
     let Some(overview) = next_sample(&mut samples).await else {
         return Err(ExitError::new(Exit::Unavailable, "no node responds"));
     };
-    let text: String = report(&overview).into_iter().map(|line| line.text + "\n").collect();
+    let text: String = lines_of(&overview).into_iter().map(|line| line.text + "\n").collect();
     raw(text.as_bytes()).map(drop)
 }
 
@@ -100,7 +100,7 @@ async fn show_live(mut samples: Receiver<Sample>) -> ExitResult {
         screen.draw(&lines)?;
         tokio::select! {
             sample = next_sample(&mut samples) => match sample {
-                Some(overview) => lines = report(&overview),
+                Some(overview) => lines = lines_of(&overview),
                 None => lines = vec![ScreenLine::plain("no node responds")],
             },
             _ = resized.recv() => {}
@@ -112,11 +112,11 @@ async fn show_live(mut samples: Receiver<Sample>) -> ExitResult {
 
 /// Waits for the next sample. If the sampling task has ended, the result is the same as if no node had responded.
 async fn next_sample(samples: &mut Receiver<Sample>) -> Sample {
-    samples.recv().await?
+    samples.recv().await.flatten()
 }
 
 /// The lines that show one sample: the summary, the totals, the tables, and the problems.
-fn report(overview: &Overview) -> Vec<ScreenLine> {
+fn lines_of(overview: &Overview) -> Vec<ScreenLine> {
     let colour = match overview.state {
         ClusterHealth::Healthy => Colour::Good,
         ClusterHealth::Attention => Colour::Warning,
