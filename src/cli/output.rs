@@ -1,6 +1,7 @@
 //! Prints the results of subcommands on standard output, as text or as JSON.
 //!
-//! If the reader of the output has ended (`keelfs … | head`), the subcommand ends without an error.
+//! The reader of the output may end early, as in `keelfs … | head`. That is no error: further output is discarded. A
+//! subcommand that would otherwise run forever waits for [`reader_ended`].
 
 use crate::client::TreePath;
 use crate::machine::console::{raw, write_message};
@@ -47,7 +48,7 @@ impl Output {
     pub fn error(self, error: &ExitError) {
         if self.json {
             let text = serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string();
-            // `Lines` writes to standard error, in order with the log messages.
+            // Log messages may still be queued for standard error. `Lines` is their writer, so the error follows them.
             let _ = Lines.write_all(format!("{text}\n").as_bytes());
         } else {
             write_message(ERROR_PRIORITY, &error.message);
@@ -130,7 +131,7 @@ pub fn duration(time: Duration) -> String {
     let days = time.as_secs() / DAY_SECONDS;
     let rest = time - Duration::from_secs(days * DAY_SECONDS);
     match days {
-        // humantime needs no unit above days here, and writes the singular, `1day`.
+        // For less than two days, humantime's own form is right, including the singular in `1day`.
         0 | 1 => humantime::format_duration(time).to_string(),
         _ if rest.is_zero() => format!("{days}days"),
         _ => format!("{days}days {}", humantime::format_duration(rest)),

@@ -1,4 +1,7 @@
 //! The arguments of `lock`, `watch` and `txn`.
+//!
+//! In the options of `txn` and in `lock --publish`, a path in the tree may lack its first slash: `app/config` can mean
+//! `/app/config`. [`GivenPath::with_optional_slash`] parses such a path.
 
 use super::given_path::GivenPath;
 use super::remote::RemoteArgs;

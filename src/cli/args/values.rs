@@ -64,8 +64,9 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// The address, `HOST:PORT`, of a service that has no default port.
 pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
-    // The parser adds the nodes' default port to an address without one. So the text has a port of its own if its part
-    // after the last colon is still the same after parsing.
+    // `NodeAddress` adds the nodes' default port to an address without one, and does not tell whether it has done so.
+    // To find out, compare what follows the last colon before and after parsing: `host:9700` keeps `9700`, whereas
+    // `host` becomes `host:7700`, and `host` differs from `7700`.
     let completed = text.parse::<NodeAddress>()?.to_string();
     let has_port = completed.rsplit(':').next() == text.trim().rsplit(':').next();
     if has_port { address(text) } else { Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")) }

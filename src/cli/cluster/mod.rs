@@ -63,6 +63,7 @@ fn kill(args: KillArgs, output: Output) -> ExitResult {
         output.print_text(&kill_line(node, leader, process.pid, args.signal))?;
         killed.push(json!({ "id": node.id, "pid": process.pid, "signal": args.signal.to_string() }));
     }
+    // As text, the loop has already printed everything, and `show` would add an empty line.
     if output.json { output.show(&killed, String::new) } else { Ok(()) }
 }
 
@@ -71,7 +72,8 @@ fn leader_if_selected(cluster: &ClusterDir, selection: &[NodeSelection]) -> Exit
     if !selection.contains(&NodeSelection::Leader) {
         return Ok(None);
     }
-    Ok(leader(&report(cluster)?))
+    let node_reports = report(cluster)?;
+    Ok(leader(&node_reports))
 }
 
 fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalName) -> String {

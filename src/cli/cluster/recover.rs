@@ -41,11 +41,12 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         return Err(ExitError::failed(format!("{} holds nodes of several clusters", dir.display())));
     };
 
-    // The cluster uses TLS if its directory has certificates. Finding them needs a `ClusterDir`, so that is made
-    // without TLS first, and then corrected.
-    let uses_tls = false;
-    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, uses_tls) };
-    cluster.config.tls = cluster.all_keys().exists();
+    // The cluster uses TLS if it has a directory with certificates. Only a `ClusterDir` knows that directory's path, so
+    // `tls` is set once the `ClusterDir` exists.
+    let provisional_tls = false;
+    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, provisional_tls) };
+    let certificates = cluster.all_keys();
+    cluster.config.tls = certificates.exists();
     cluster.save()?;
     warn(&format!(
         "{} was missing, and was written again from the data of the nodes; the places and options of the \

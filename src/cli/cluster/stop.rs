@@ -26,7 +26,8 @@ pub fn stop(args: DirArgs, output: Output) -> ExitResult {
 
 /// `keelfs cluster destroy`
 pub fn destroy(args: DestroyArgs, output: Output) -> ExitResult {
-    // Unlike `stop`, this uses only the given directory, and never the cluster whose mount the caller works in.
+    // `find::trial_cluster`, which `stop` uses, can fall back to the cluster whose mount contains the working
+    // directory. `destroy` deletes data, so it takes only the cluster in `--dir`.
     let cluster = ClusterDir::load(&args.at.dir)?;
     if !args.yes {
         confirm(&cluster)?;

@@ -12,13 +12,14 @@ use serde_json::json;
 pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let client = &remote.tree().await?;
-    // As with stat(1), a symbolic link at the end of the path is shown itself, unless a slash follows it.
-    let followed = &paths::followed_above(client, "stat", path).await?;
+    // Follow the symbolic links in the directories of the path. As with stat(1), a link at the end of the path is shown
+    // itself, unless a slash comes after it.
+    let resolved = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
-        return show_version(output, path, client.metadata(followed).await?.version());
+        return show_version(output, path, client.metadata(resolved).await?.version());
     }
 
-    let found = client.on_file(followed, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
+    let found = client.on_file(resolved, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
     let (file, ttl_seconds) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
     output.show(&stat_json(path, &file, ttl_seconds), || stat_text(path, &file, ttl_seconds))
 }
@@ -47,6 +48,7 @@ fn stat_text(path: &TreePath, file: &Attributes, ttl_seconds: Option<u64>) -> St
         format!("path     {}", output::for_stdout(path.as_bytes())),
         format!("kind     {}, {} bytes", kind(file.kind), file.size),
         format!("version  {}", file.version.0),
+        // The index of the log entry that last changed anything of the file, whether its content or its metadata.
         format!("change   {}", file.change.0),
         format!("expiry   {ttl}"),
         format!("mode     {:04o}, uid {}, gid {}, {links}", file.mode, file.uid, file.gid),

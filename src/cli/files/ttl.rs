@@ -17,9 +17,9 @@ use std::time::{Duration, UNIX_EPOCH};
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
-        // If the path is a symbolic link, `real` is its target.
-        let real = &resolve::examined(remote, &args.at.path, path).await?;
-        let all = remote.with_tree(async |client| expiring(client, path, real).await).await?;
+        // `target` is the path with its symbolic links followed, including a link at its end that leads to a file.
+        let target = &resolve::examined(remote, &args.at.path, path).await?;
+        let all = remote.with_tree(async |client| expiring(client, path, target).await).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));
     }
 
@@ -41,17 +41,17 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
 }
 
-/// The files that will expire at or below `real`, to which `path` leads. If `path` is a symbolic link, the link's own
+/// The files that will expire at or below `target`, to which `path` leads. If `path` is a symbolic link, the link's own
 /// expiry is included.
-async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResult<Vec<Expiring>> {
-    // This follows the links in the directories of `path`, but not a link at its end. If `path` does not end in a link,
-    // the result equals `real`.
-    let link_itself = &client.real_directory(path).await?;
-    let mut all = client.expiring_below(real).await?;
-    // The list of `real` already covers `real` itself, and a link that leads to a directory above that link.
-    let is_covered = link_itself.as_ref().starts_with(real);
+async fn expiring(client: &Client, path: &TreePath, target: &TreePath) -> ExitResult<Vec<Expiring>> {
+    // `real_directory` follows the links in the directories of `path`, but not a link at its end.
+    let named_file = &client.real_directory(path).await?;
+    let mut all = client.expiring_below(target).await?;
+    // The named file is already covered if it is no link, and so is `target` itself. It is also covered if it is a link
+    // below its own target, such as `/a/up` that leads to `/a`.
+    let is_covered = named_file.as_ref().starts_with(target);
     if !is_covered {
-        all.extend(client.expiring_below(link_itself).await?);
+        all.extend(client.expiring_below(named_file).await?);
     }
     Ok(all)
 }
@@ -76,7 +76,8 @@ async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl
     }
 }
 
-/// Warns if the user has just let a file expire, but snapshots keep it. `set` is the time to live that was set, if any.
+/// Warns if the user has just given a file an expiry, but snapshots will keep the file beyond it. `set` is the time to
+/// live that the user has set, if any.
 pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl>) {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     let follows_links = false;

@@ -153,7 +153,8 @@ async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let roster = remote.roster().await?;
     let mut named = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
-    // The request to the leader and the JSON both have one node, and a set of others that leave in the same step.
+    // Several nodes can be removed in one step. Both `MemberChange` and the JSON result name one of them, `node`, and
+    // list any others separately. It does not matter which one is `node`.
     let node = named.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
     let others = named;
     let mut json = json!({ "removed": node });
@@ -209,6 +210,7 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     let was_member = roster.as_ref().is_some_and(|roster| roster.nodes.contains_key(&node));
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
     let what = format!("remove node {}", all.join(", "));
+    // Without a roster, the storage cannot be checked, and only the leader's own checks apply.
     if let Some(mut remaining) = roster {
         remaining.nodes.retain(|id, _| *id != node && !others.contains(id));
         check_storage(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
@@ -225,12 +227,14 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     if is_removed { Ok(()) } else { Err(error) }
 }
 
-/// Fails if these members would have no ready majority, and one of them has a storage fault: it cannot write to its
-/// disk, or lacks a file that it needs to start again. The leader refuses a removal for all other faults, but it does
-/// not know of storage faults.
-async fn check_storage(remote: &Remote, roster: &Roster) -> Result<(), String> {
-    let reports = remote.reports(roster).await;
-    let readiness = Readiness::of(&reports, roster);
+/// Fails if a storage fault makes it unsafe to shrink the cluster to the `remaining` members.
+///
+/// A node with a *storage fault* cannot use its disk, or lacks a file that it needs to start again. Such a node may
+/// still respond, so the leader, which does not know of the fault, counts it for the remaining majority. This check
+/// fills only that gap: if no remaining voter has a storage fault, the decision is left to the leader.
+async fn check_storage(remote: &Remote, remaining: &Roster) -> Result<(), String> {
+    let reports = remote.reports(remaining).await;
+    let readiness = Readiness::of(&reports, remaining);
     // `unready` contains only voters, so the storage fault of a learner does not count.
     let has_faulty_voter =
         reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
@@ -242,6 +246,7 @@ async fn check_storage(remote: &Remote, roster: &Roster) -> Result<(), String> {
 
 /// `keelfs member replace`
 async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
+    // This runs on the machine of the new node. `local` has that node's data directory and certificate.
     let local = find::node(&args.local)?;
     let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let roster = remote.roster().await?;
@@ -290,8 +295,8 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
     let has_new_address = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
     if !has_new_address(entry) {
         check_release(&remote, node, entry).await?;
-        // `check_address` listens at the new address, and has the members connect to it. If the node already responds
-        // there, the port is taken, so that check is skipped.
+        // `check_address` listens on the port of the new address, and has the members connect to it. If the node
+        // already runs at the new address, the port is taken, so that check is skipped.
         if !unchecked && responds_at(&remote, node, &address).await.is_none() {
             let flag_to_skip_check = "--unchecked";
             check_address(&remote, &address, Some(node), flag_to_skip_check).await?;
@@ -339,8 +344,10 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
-    // Only a node with the settings of the installed package has a systemd service.
-    let disable_service = || if local.settings_of_package().is_some() { manager::disable_node() } else { Ok(()) };
+    // The systemd service runs the node that the installed package's settings file describes. If another node leaves,
+    // such as one named by `--data`, the service must stay.
+    let is_node_of_service = || local.settings_of_package().is_some();
+    let disable_service = || if is_node_of_service() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
         // The node is removed already, so only its service is left.
         disable_service()?;

@@ -36,10 +36,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let data = local.data.display();
-    // A data directory also seems to be missing if this user may not read it. Then the error of `open_node` is right.
+    // A missing data directory gets the advice of `no_data`. But a directory that this user may not read also seems to
+    // be missing. That case keeps the error of `open_node`, which advises sudo.
     let is_missing = !DataDirectory::exists(&local.data) && local.check_access().is_ok();
     let mut directory =
         local.open_node().map_err(|why| if is_missing { no_data(&local.data, why.exit) } else { why })?;
+    // A node that was removed from its cluster cannot be recovered.
     directory.check_member()?;
     if witness::is_marked(&directory.path) {
         return Err(ExitError::failed(format!(
@@ -60,8 +62,9 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     }
 
     // The certificate directory comes from `--tls`, or else from `KEELFS_TLS`, or else from the node's settings.
-    // `local.keys` reads the flag and the settings, and `keys_directory` reads the variable.
-    let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
+    // `local.keys` returns `None` if the variable is to be used, and `keys_directory` then reads the variable.
+    let keys_of_flag_or_settings = local.keys(args.tls.as_deref());
+    let keys = client::keys_directory(keys_of_flag_or_settings.as_deref())?;
     check_other_nodes(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
@@ -139,12 +142,13 @@ fn paths_as_json(lost: &LostData) -> Value {
     lost.paths.iter().map(|path| with_bytes("path", path, json!({}))).collect()
 }
 
-/// The command with which the user should start the recovered node. `keelfs setup` is best, because it starts the
-/// service and waits for the mount. But it works only if the node uses the settings file of the installed package, and
-/// that file names a certificate. `keys` is the node's certificate directory.
+/// The command with which the user should start the recovered node. `keys` is the node's certificate directory.
 fn start_command(local: &Local, keys: Option<&Path>) -> String {
     match (local.settings_of_package(), keys) {
+        // `keelfs setup` is best, because it starts the service and waits for the mount. But it works only if the node
+        // uses the settings file of the installed package, and that file names a certificate.
         (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),
+        // The node has a certificate that no settings file names, so the command must name it.
         (_, Some(keys)) if local.needs_tls_flag() => format!("{} --tls {}", local.start_command(), shell_word(keys)),
         _ => local.start_command(),
     }
@@ -153,7 +157,8 @@ fn start_command(local: &Local, keys: Option<&Path>) -> String {
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
 async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> ExitResult {
     let others = other_members(directory);
-    // The host names of lost machines may no longer exist. That must not prevent the recovery.
+    // The host names of lost machines may no longer exist, and are left out. The lookup fails only if no name is left,
+    // and then there is no node to ask.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
     if addresses.is_empty() {
         return Ok(());
@@ -175,13 +180,15 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
     let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
     check_majority_is_lost(directory, old_cluster).await?;
 
-    // Some nodes of the old cluster may still run. Such a data node is the better one to recover from if its data is
-    // newer. A witness is never better, because it lacks the contents of files. But its vote may give the old cluster a
-    // majority once this node runs again, and then no recovery is needed.
+    // The *survivors* are the old cluster's running nodes. They have no majority, but may still forbid the recovery:
+    // * A data node is the better one to recover from if its data is newer.
+    // * A witness is never better, because it lacks the contents of files. But its vote may give the old cluster a
+    //   majority once this node runs again, and then no recovery is needed.
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
     let is_majority_with_this_node = survivors.len() + 1 > directory.members.len() / 2;
     for survivor in survivors {
         let NodeStatus { node, address, .. } = survivor;
+        // A node's metrics say whether it is a witness. A node that sends none is treated as a data node.
         let metrics = any_cluster.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
         let is_known_witness = metrics.is_some_and(|metrics| is_witness(&metrics, *node));
         if !is_known_witness {
@@ -221,7 +228,7 @@ async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> Ex
 /// run on that node.
 fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
     let own = log_end.last.index;
-    // A node reads these two indexes from different sources. It has the data up to the higher one.
+    // `last_log` is from openraft's metrics, and `applied` from the node's state, so either may be the more recent one.
     let other = replica.last_log.max(replica.applied);
     let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
     if other > own {

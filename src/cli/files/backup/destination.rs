@@ -101,7 +101,8 @@ impl ArchiveTarget {
         fs::rename(&unfinished.temporary, &unfinished.path).context(what)?;
         unfinished.is_kept = true;
 
-        // Make the new name durable if possible: a user may be allowed to write to a directory, and not to open it.
+        // Sync the directory, to make the new name durable. That is skipped if the directory cannot be opened: a user
+        // may have the right to write to a directory, but not to read it.
         let directory = std::path::absolute(&unfinished.path).ok().and_then(|path| File::open(path.parent()?).ok());
         if let Some(directory) = directory {
             directory.sync_all().context(what)?;
@@ -110,8 +111,10 @@ impl ArchiveTarget {
     }
 }
 
-/// Whether standard output is this file or pipe, as with `--to /dev/stdout`. A character device, such as `/dev/null`,
-/// does not count: it is opened as an [`ArchiveTarget::Stream`], so the report of the backup stays on standard output.
+/// Whether standard output is this file or pipe, as with `--to /dev/stdout`.
+///
+/// If the archive goes to standard output, the backup prints its report on standard error instead. That would be wrong
+/// for `--to /dev/null >/dev/null`, which discards both. So a character device never counts as standard output.
 fn is_standard_output(file: &Metadata) -> bool {
     let is_same_inode = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
     is_same_inode && !file.file_type().is_char_device()
@@ -130,7 +133,8 @@ impl UnfinishedFile {
         };
 
         // A file of this name may exist. If it is locked, a running backup writes it. Otherwise an interrupted backup
-        // has left it. Such a file is replaced instead of reused, because other users may have it open.
+        // has left it. Such a file is replaced instead of reused: another user may have it open, and could then read
+        // the new archive despite the mode `PRIVATE`.
         // The flags keep the open from following a symbolic link of this name, and from waiting for a named pipe.
         let leftover = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary);
         if let Ok(old) = leftover {
@@ -153,9 +157,10 @@ impl UnfinishedFile {
         self.file = File::open("/dev/null").context(what)?;
         self.file = File::open(&self.temporary).context(what)?;
 
-        // The close has released the lock, so another backup may have replaced the file. The close may also have failed
-        // to store the file. A shared lock is enough from now on, because it excludes the exclusive lock that another
-        // backup takes in `create`.
+        // Two things may have gone wrong in between:
+        // * The close has released the lock, so another backup may have replaced the file by its own. That backup holds
+        //   an exclusive lock, so the shared lock below fails. Once taken, the shared lock keeps other backups out.
+        // * The close may have failed to store the file, which a different length shows.
         let is_locked = flock(&self.file, FlockOperation::NonBlockingLockShared).is_ok();
         if !is_locked || self.file.metadata().context(what)?.len() != length {
             return Err(ExitError::failed(format!("{}: it was not stored, or another backup writes it", what())));

@@ -75,7 +75,7 @@ impl Disk {
             None => (Ino::ROOT, self.tree.state.applied()),
         };
         let source = source_at(root);
-        // A backup records its path with escaped bytes.
+        // The archive records the saved directory's path as text, in which other bytes than ASCII are escaped: `\xff`.
         let path = job.path.as_bytes().escape_ascii().to_string();
         let start = job.start(&source, self.directory.cluster, path, entry.0).await?;
         job.write(&source, start).await
@@ -84,8 +84,8 @@ impl Disk {
     /// The root directory and the log index of the snapshot with this name. `last_state` is the node's newest tree.
     async fn snapshot(&self, last_state: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
         let what = format!("the snapshot '{}'", printable(name.as_bytes()));
-        // The query lists the snapshots in which one directory is at or below another. With the root as both of these
-        // directories, it lists all snapshots.
+        // `snapshots(directory, within)` lists the snapshots in which `directory` is at or below `within`. Every
+        // snapshot has the root, so this lists them all.
         let all = last_state.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
         let all = all.map_err(|failure| ExitError::call("read", &what, &failure))?;
         if let Some(snapshot) = all.iter().find(|snapshot| snapshot.name.as_bytes() == name.as_bytes()) {
@@ -122,6 +122,8 @@ impl Disk {
             "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",
             self.time()
         ));
+        // A crash during a write and a disk that has lost the end of the log look the same. Only the user can tell
+        // which has happened, so this is a warning and no failure.
         if self.tree.is_torn {
             warn(
                 "its log ends in an incomplete write. After a crash, that loses nothing. If the node was stopped in \
@@ -142,8 +144,8 @@ impl Disk {
                 "lacks damaged files ({files}); any intact parts of them are in it as NAME{DAMAGED_SUFFIX}"
             ));
         }
-        // This damage is in the log itself, not in the contents of files. The state was rebuilt only up to the first
-        // unreadable entry.
+        // Unlike the damaged files above, `tree.damage` concerns the log's entries, from which the state was rebuilt.
+        // No entry after the first unreadable one was applied.
         if !self.tree.damage.is_empty() {
             lacks.push(format!("may lack changes that the node had after entry {entry}"));
         }

@@ -5,7 +5,7 @@
 //!
 //! Each backup begins with a [`Start`], which names its cluster and its directory. The field `entry` is the log entry
 //! as of which the backup shows the files. An incremental backup also has `since`, and contains the changes after that
-//! log entry. Below, `new` describes the backup that is being made, and `old` an earlier one.
+//! log entry. Below, `new` describes the backup that is being made.
 
 use crate::archive::Start;
 use crate::backup::series::start_of;
@@ -20,12 +20,15 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     let refused = |why: String| Err(ExitError::usage(format!("cannot back up {path} since {since}: {why}")));
     let entry = match since {
         Since::Entry(entry) => *entry,
+        // `old` describes the backup to continue.
         Since::Archive(file) => match start_of(file) {
+            // `backup --data` has read a stopped node's disk, whose last entries the cluster may never have committed.
             Ok(old) if old.of_disk => {
                 return refused(
                     "that is of a stopped node, whose last changes may differ; make a complete backup first".into(),
                 );
             }
+            // A snapshot leaves out the files that expire. Unless they have changed, they would be in neither archive.
             Ok(old) if old.of_snapshot && !new.of_snapshot => {
                 return refused("that is of a snapshot, and lacks the expiring files; use --snapshot here too".into());
             }
@@ -43,7 +46,8 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
             new.entry
         ));
     }
-    // If `keelfs recover` has made this cluster, the log up to the recovery is that of the former cluster.
+    // If `keelfs recover` has made this cluster, a backup up to the entry `recovered` is of the former cluster.
+    // The node that was recovered may have had other entries at those indexes than the former cluster has committed.
     match lineage::recovered_at(new.cluster) {
         Some(recovered) if entry <= recovered => refused(format!(
             "`keelfs recover` made this cluster after entry {recovered}, and backups of the former one cannot be continued; make a \
@@ -55,16 +59,16 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
 
 /// Fails if the incremental backup `new`, written to `file`, would replace a backup without which it is useless.
 pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
-    let is_of_same_directory = |old: &Start| old.cluster == new.cluster && old.path == new.path;
-    let Some(old) = start_of(file).ok().filter(is_of_same_directory) else { return Ok(()) };
-    let is_old_full = old.since.is_none();
+    let is_of_same_directory = |other: &Start| other.cluster == new.cluster && other.path == new.path;
+    let Some(replaced) = start_of(file).ok().filter(is_of_same_directory) else { return Ok(()) };
+    let replaces_full_backup = replaced.since.is_none();
     let is_needed = match since {
-        // The number of an entry does not say which archive is continued. A script that passes a number may have copied
-        // that archive elsewhere, or may reuse the file names of older backups. So protect only a full backup that was
-        // made at or after that entry.
-        Since::Entry(entry) => is_old_full && *entry <= old.entry,
+        // A number does not say which archive is continued. A script that passes a number may reuse file names on
+        // purpose, after it has copied the archives elsewhere. So the script may replace any incremental backup, and a
+        // full backup from before `entry`. Only a full backup as of `entry` or later is protected.
+        Since::Entry(entry) => replaces_full_backup && *entry <= replaced.entry,
         // Protect any full backup of this directory, and the incremental backup that the new one continues directly.
-        Since::Archive(_) => is_old_full || new.since == Some(old.entry),
+        Since::Archive(_) => replaces_full_backup || new.since == Some(replaced.entry),
     };
     if is_needed {
         Err(ExitError::usage(format!(

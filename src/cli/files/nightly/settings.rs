@@ -95,8 +95,9 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
 /// file server was down when this machine booted, because systemd tries a line of `/etc/fstab` only once.
 pub fn mount_missing(directory: &Path) -> ExitResult {
     let Some(point) = missing_mount(directory) else { return Ok(()) };
-    // This code runs in the service of the backup, and systemd ends all processes of a service when the service ends.
-    // That would include the process of a FUSE mount, so let systemd make the mount, in a unit of its own.
+    // Under systemd, the nightly backup runs as a service, and systemd ends all processes of a service when the service
+    // ends. If this ran `mount`, that would include the process of a FUSE mount. `systemctl start MOUNT_POINT` makes
+    // the mount in a unit of its own instead.
     let mut command;
     if manager::has_systemd() {
         command = Command::new("systemctl");
@@ -158,11 +159,13 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
             (newest.time, format!("the newest backup is from {time}; `keelfs verify {directory}` checks its contents"))
         }
         None => {
+            // `keelfs nightly on` writes the settings file.
             let turned_on = fs::metadata(SETTINGS).and_then(|file| file.modified());
             (turned_on.context(|| format!("cannot use {SETTINGS}"))?, format!("{directory} has no backup yet"))
         }
     };
     let now = SystemTime::now();
+    // `since` is not on time if it is too long ago, or further in the future than clocks may differ.
     if is_on_time(since, plan.every_seconds, now) {
         Ok(Some(NightlyHealth::Good(found)))
     } else if since > now {

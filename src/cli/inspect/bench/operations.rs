@@ -118,7 +118,8 @@ impl WorkDirectory {
         Ok(FILES)
     }
 
-    /// Overwrites the first 4 KiB of a file, and syncs them.
+    /// Overwrites the first 4 KiB of a file, and syncs them. This is the step of [`DURABLE_CHANGE`], and also measures
+    /// the local disk.
     pub fn write_synced(&self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.path.join("synced"))?;
         file.write_all_at(&[1; FILE_BYTES], 0)?;
@@ -128,7 +129,7 @@ impl WorkDirectory {
 
 impl Drop for WorkDirectory {
     fn drop(&mut self) {
-        // If this fails, the name of the directory shows where it came from.
+        // A failure is ignored. The user can recognize the leftover directory by its name, `.keelfs-bench-…`.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

@@ -28,7 +28,7 @@ pub struct OperationRates {
     pub per_second: Vec<f64>,
 }
 
-/// The times of this machine's disk and network, which no replicated file system here can beat.
+/// The times of this machine's disk and network, which limit how fast any replicated file system can be on it.
 #[derive(Debug, Serialize)]
 pub struct Hardware {
     /// The time of a synced write of 4 KiB. `None`: it could not be measured in [`DISK`].
@@ -39,7 +39,8 @@ pub struct Hardware {
     pub floor: Option<Floor>,
 }
 
-/// The *floor*: the least time that a durable change can take if it is replicated to so many nodes on this machine.
+/// The *floor*: the least time that a durable change can take in a cluster of `nodes` nodes that all run on this
+/// machine. It is measured with a [bare model of replication](super::floor), without keelfs.
 #[derive(Debug, Serialize)]
 pub struct Floor {
     pub nodes: usize,
