@@ -151,10 +151,12 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
     }
 }
 
-/// Where this subcommand writes its log; `None`: to standard error.
+/// Where this subcommand writes its log; `None`: to standard error. Only `mount --log-to` names another destination,
+/// syslog or a file. If that cannot be opened, the mount warns, and logs to standard error too.
 fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     let Subcommand::Mount(args) = subcommand else { return None };
-    match LogWriter::to(args.log_to.as_deref()?) {
+    let destination = args.log_to.as_deref()?;
+    match LogWriter::to(destination) {
         Ok(writer) => Some(writer),
         Err(why) => {
             warn(&why.to_string());

@@ -53,8 +53,9 @@ pub async fn all(
         with_mounts.push((path, mounted(path, args.timeout)?));
     }
 
-    // Unless the user names a cluster, the first mount's cluster is preferred if all paths are local. With a path in
-    // the tree among them, the cluster is searched in the usual order, as it would be for that path alone.
+    // A cluster that the user names, as with `--node`, always wins. Otherwise, if all paths are local, the cluster is
+    // the one that the first mount shows. But a path in the tree must mean the same file as it does in a subcommand
+    // without local paths. With such a path, `find` therefore searches as it does for those subcommands.
     let are_all_local = with_mounts.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
     let first_mounted = with_mounts.iter().find_map(|(_, found)| found.as_ref());
     let remote = match first_mounted {
@@ -80,8 +81,9 @@ pub async fn all(
 fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
     let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
     let is_local = matches!(path, GivenPath::Local(_));
-    // A path with two possible meanings is surely a local one if it begins with `./` and the user works in a mount.
-    let must_be_local = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
+    // A path with two possible meanings may fail as a local path, and is then taken as a path in the tree. But a user
+    // who types `./note` in a mount may well mean the local file, and must see why that has failed.
+    let must_report_failure = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
     match MountedPath::find(typed, limit) {
         Ok(None) if is_local => Err(not_mounted(typed)),
         Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
@@ -92,8 +94,7 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
                 typed,
                 &format!("{}; see `keelfs status`, or {USE_TREE_PATH}", plain(&why)),
             )),
-            // The path is unusable as a local path, so its other meaning remains.
-            _ if !must_be_local() => Ok(None),
+            _ if !must_report_failure() => Ok(None),
             ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
             _ => Err(error(Exit::Failed, typed, &plain(&why))),
         },
@@ -161,6 +162,8 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     // `target` begins at the top of the scope. `mount.top()`, the directory that the mount shows, begins at the root of
     // the whole tree.
     let whole_target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
+    // A link can leave its mount in two ways. Its `..` may lead above the directory that the mount shows. Or the
+    // kernel, which follows the link on this machine, may arrive in another mount, as with an absolute target.
     let is_above_mount = mount.top().is_some_and(|top| !whole_target.as_ref().starts_with(top));
     let is_in_other_mount = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
     if is_above_mount || is_in_other_mount {
@@ -225,8 +228,8 @@ pub async fn check_target(
         return Ok(());
     }
 
-    // The advice must not be to give the source as an absolute path too: that would pass this check, and lose files in
-    // the same way. So the advice is to create the directory, and to name a target inside it.
+    // A user who does mean the tree is advised to create `/tmp` there, and to name `/tmp/a.log` as the target. Giving
+    // the source as an absolute path would pass this check too, but the file would then still be renamed to `/tmp`.
     let inside = from.split().map_or(to.clone(), |(_, name)| to.join(name));
     let why = format!(
         "it is a directory of this machine, but not of the tree; to leave the cluster, {way_out}; to stay in the \
@@ -263,16 +266,20 @@ async fn disambiguate(
     let ino_in_tree = paths::inode(tree, from_root).await?;
     let local_ino = typed.symlink_metadata().ok().map(|local| Ino(local.ino()));
     let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
+    // The working directory decides whether one meaning is clearly right.
     match MountedPath::if_known(".".as_ref()) {
-        // The user works in a mount without an origin. In the next arm, `is_root` would assume that the root of such a
-        // mount is the root of this client's tree. But the two meanings are different files, so the path is ambiguous.
-        Some(working) if working.mount.origin.is_none() && are_different_files => {}
-        // The user works in the root of the tree, where `from_root` begins too.
-        Some(working) if is_root(remote, &working).await => return Ok(from_root.clone()),
+        // The user works in the root of the tree, where `from_root` begins too. For a mount without an origin,
+        // `is_root` can only guess. If the two meanings are different files, that guess is not trusted.
+        Some(working) => {
+            let distrusts_guess = working.mount.origin.is_none() && are_different_files;
+            if !distrusts_guess && is_root(remote, &working).await {
+                return Ok(from_root.clone());
+            }
+        }
         // The user works outside of all mounts, and has typed `mnt/note`. If the tree has no `/mnt`, then `/mnt/note`
         // could only fail. That does not hold for a path of one name, such as `mnt`: the subcommand may create `/mnt`.
         None if top_directory != *from_root && paths::inode(tree, &top_directory).await?.is_none() => return as_local,
-        _ => {}
+        None => {}
     }
 
     let advice = as_local.map_or(USE_TREE_PATH.into(), |path| format!("use {}", shell_word(path.to_string().as_ref())));
@@ -293,9 +300,11 @@ async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
     }
 }
 
+/// The error for a local path that is in no mount. The path may still be a symbolic link whose target is in a mount,
+/// because the search for a path's mount does not follow a link at the path's end. The advice then says so.
 fn not_mounted(typed: &Path) -> ExitError {
-    let is_mounted = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
-    let advice = match local_target(typed).filter(is_mounted) {
+    let is_in_mount = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
+    let advice = match local_target(typed).filter(is_in_mount) {
         Some(target) if paths::is_directory(&target) => "it is a symbolic link into one, so add a slash at its end",
         Some(_) => "it is a symbolic link into one, so name its target if you mean that file",
         None => USE_TREE_PATH,

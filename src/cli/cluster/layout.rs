@@ -21,7 +21,7 @@ const DEFAULT_BASE_PORT: u16 = 7700;
 /// The default distance between the base port of the nodes and that for the cs733 protocol. The ports for cs733 lie
 /// above those of the nodes, or below them if they could otherwise exceed the highest port.
 const CS733_DISTANCE: u16 = 1000;
-/// The highest base port that leaves room for the largest trial cluster, which has seven nodes.
+/// The highest base port that leaves room for seven nodes, the most that `keelfs cluster start` runs.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;
 const DEFAULT_MOUNT: &str = "./mnt";
 
@@ -62,7 +62,8 @@ fn default_cs733_base(base: u16) -> u16 {
     if base <= BASE_PORT_MAX - CS733_DISTANCE { base + CS733_DISTANCE } else { base - CS733_DISTANCE }
 }
 
-/// The default address for the cs733 protocol of the node at this address.
+/// The default address for the cs733 protocol of an existing node, of which only the number and the address are known.
+/// The node's port is the base port plus its number, so a subtraction gives the base port back.
 pub fn default_cs733_address(node: NodeId, address: SocketAddr) -> SocketAddr {
     let base = address.port().saturating_sub(node as u16);
     SocketAddr::new(address.ip(), default_cs733_base(base).saturating_add(node as u16))

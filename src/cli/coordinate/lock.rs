@@ -25,6 +25,8 @@ pub fn lock(args: LockArgs) -> ExitResult {
         let (remote, paths) = resolve::all(&args.remote, given).await?;
         let path = &paths[0];
         let published = &paths[1..];
+        // If the user has named a file through a mount, that mount must allow the change. Locking creates the file if
+        // it is missing, and changes nothing otherwise.
         access::check(&remote, &args.path, path, Change::Create).await?;
         // A published file is removed again with the lock, so the mount must allow its removal.
         for ((given, _), file) in args.publish.iter().zip(published) {
@@ -33,6 +35,7 @@ pub fn lock(args: LockArgs) -> ExitResult {
         // The command may run for long, and the node that the user has named may fail. So use all nodes of the cluster.
         remote.with_all_nodes(async |tree| run(tree, &args, path, published).await).await
     })?;
+    // End with the command's exit code. If Ctrl-C has ended the command, this process ends by SIGINT too.
     job::exit(code)
 }
 

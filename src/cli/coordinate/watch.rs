@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 const QUIET_TIME: Duration = Duration::from_millis(100);
 /// A burst ends after this time even if events keep coming.
 const BURST_TIME: Duration = Duration::from_secs(2);
-/// How long [`warn_if_silent`] may delay the first events.
+/// How long [`warn_of_doubtful_path`] may delay the first events.
 const CHECK_TIME: Duration = Duration::from_secs(5);
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -42,9 +42,9 @@ pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let watch = async |tree: &Client| {
         let watcher = tree.watch(path, options).await?;
-        // The check of the path only prints warnings. If the cluster loses its majority now, give that check up, and go
-        // on to wait for events.
-        let _ = timeout(CHECK_TIME, warn_if_silent(remote, tree, path, args.since)).await;
+        // Looking up the path can hang if the cluster loses its majority now. The lookup is only for warnings, so give
+        // it up after a while, and go on to wait for events.
+        let _ = timeout(CHECK_TIME, warn_of_doubtful_path(remote, tree, path, args.since)).await;
         match &args.exec {
             Some(command) => run_after_changes(tree, watcher, &args, path, command, output).await,
             None => print_events(watcher, output).await,
@@ -70,7 +70,7 @@ async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
 
 /// Warns if the path may never get the events that the user expects, because it leads through a symbolic link or does
 /// not exist. That is no error, because a path that does not exist may be watched. `since` is the index in `--since`.
-async fn warn_if_silent(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
+async fn warn_of_doubtful_path(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
     match tree.real_path(path).await {
         Ok(real) if real != *path => warn(&format!(
             "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
@@ -131,8 +131,8 @@ async fn run_after_changes(
     output: Output,
 ) -> ExitResult {
     // The first run gets the events that `--since` or `--initial` asks for. Without these flags it gets `rescan`,
-    // because anything may have changed before the start. If the history that `--since` asks for is gone, the
-    // subcommand fails, as the help of that flag says.
+    // because anything may have changed before the start. If the history no longer reaches back to `--since`, the error
+    // `HistoryGone` ends the subcommand, as the help of that flag promises. Only the loop below turns it into `rescan`.
     let mut events = match args.since {
         Some(_) => next_events(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),

@@ -41,7 +41,8 @@ fn entry_json(path: &TreePath, file: &Metadata) -> serde_json::Value {
 
 /// The entries of the directory at `path`. If that is another kind of file, the list has only this file, as in ls(1).
 async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Metadata)>> {
-    // `real` has the symbolic links in the parent directories resolved. The result keeps `path` as it was given.
+    // `read_dir` follows no symbolic links, but `ls /current/logs` must work if `/current` is one. So the cluster is
+    // asked for `real`, in which such links are resolved. The returned paths still begin with `path`.
     let real = &paths::followed_above(client, "list", path).await?;
     match client.read_dir(real).await {
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
@@ -88,9 +89,10 @@ pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let rename = async |client: &Client| {
         let to = new_path(client, from, named).await?;
         Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
-        // If `named` is the new path itself, the move creates or replaces that name. Otherwise `named` is a directory,
-        // which gets a new entry.
-        let change = if to == *named { Change::Unlink } else { Change::Write };
+        // A move into the directory `named` changes that directory's entries, which is a `Write`. Any other move
+        // creates or replaces the name `named`, which needs the same permission as its removal, an `Unlink`.
+        let moves_into_directory = to != *named;
+        let change = if moves_into_directory { Change::Write } else { Change::Unlink };
         access::check(&remote, &args.to, named, change).await?;
         client.rename(from, &to).await?;
         Ok(to)
@@ -105,9 +107,10 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        // `named` is no directory but leads to one, so it is a symbolic link. The user probably means that directory,
-        // but the file would replace the link. A source that leads to a directory too is not refused here, so one link
-        // to a directory can replace another.
+        // `named` is no directory but leads to one, so it is a symbolic link. In `keelfs mv /note /current`, the user
+        // probably means to move the file into that directory, but the file would replace the link: refuse that. In
+        // `keelfs mv /next /current`, where both are links to directories, replacing the link is the purpose. So only
+        // a source that leads to something other than a directory is refused.
         (Ok(_), Some(_))
             if leads_to_directory(named).await == Some(true) && leads_to_directory(from).await == Some(false) =>
         {
@@ -145,8 +148,8 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
-        // A client whose certificate may only read is refused even if the file is missing. If the file cannot be found,
-        // report that instead of the refusal.
+        // A node refuses each removal by a read-only client, whether or not the file exists. For a missing file, the
+        // user should get "not found", as other clients do. So look the file up, and prefer the error of that lookup.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             let lookup_error = client.metadata(path).await.err();
             Err(lookup_error.unwrap_or(error).during("remove", path))

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The library's errors and warnings about a restore advise options. These are the names that the options have here.
+/// An error or warning of the library may tell the user to restore with some option. It uses these names for them.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
@@ -230,16 +230,19 @@ async fn restore(
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
     let names = restore.count();
-    // This filter selects the files that the restore replaces, to ask afterwards whether programs still have them open.
+    // A program that has a file open keeps the old file if the restore replaces or deletes it. This filter selects such
+    // old files, so that `warn_of_users` can ask after the restore which mounts still use them.
     let deleted_files_filter = restore.deleted_files_filter.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
-    // `--missing` leaves some files out, such as the journals of existing databases.
+    // `--missing` leaves some files out, such as the journals of existing databases. The result is *mixed* if the names
+    // that come back will stand beside files that were created or changed after the snapshot.
     if let Some(missing) = &restore.missing {
         object["left_out"] =
             missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
         object["mixed"] = missing.is_mixed.into();
     }
 
+    // A database that runs in the target can damage the restored files. So refuse or warn if programs use the target.
     if args.replace {
         report::check_users(tree, to, args.force, args.dry_run).await?;
     }
@@ -263,8 +266,8 @@ async fn restore(
         object["dry_run"] = true.into();
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
     }
-    // If the cluster cannot tell who has the former files open, `has_replaced` decides whether the user is warned of
-    // that. The restore of a mere symbolic link gets no such warning.
+    // The cluster may be unable to tell which mounts use the old files, as with a scoped certificate. `warn_of_users`
+    // then gives a general warning, but only if files were replaced. A symbolic link does not count as such a file.
     let has_replaced = args.replace && !is_link;
     object["still_used_by"] = report::warn_of_users(tree, &deleted_files_filter, has_replaced).await.into();
     output.show(&with_path(to, object), || {
@@ -281,9 +284,12 @@ async fn restore(
 /// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. `to` is the path in
 /// `--to`.
 ///
-/// If `path` is a symbolic link in the snapshot, the file that the link leads to is restored, as `read` and `history`
-/// show that file. But without `--to`, if the link leads elsewhere now than in the snapshot, the link itself is
-/// restored. So is a link that leads to no file of the snapshot.
+/// `path` may be a symbolic link in the snapshot, such as `/current` with the target `v1`:
+///
+/// * Normally `/v1` is restored, because `read` and `history` show that file for `/current`.
+/// * If the link has since been removed or redirected to `v2`, restoring `/v1` would not bring back what `/current`
+///   showed. So the link itself is restored, unless `--to` is given.
+/// * If the link leads to no file of the snapshot, the link itself is restored.
 async fn restored_paths(
     old: &Client,
     live: &Client,
@@ -296,13 +302,13 @@ async fn restored_paths(
         return Ok((old_destination, paths::followed_above(live, "restore", to).await?));
     }
 
-    // If `path` is no link, then `link` is the same as `old_destination`.
-    let link = paths::followed_above(old, "restore", path).await?;
-    let restored = match live.real_path(&link).await {
+    // `named` is the file that the last name of `path` denotes. Unless that is a link, it equals `old_destination`.
+    let named = paths::followed_above(old, "restore", path).await?;
+    let restored = match live.real_path(&named).await {
         Ok(live_destination) if live_destination == old_destination => old_destination,
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(failed(error).into()),
-        // In the live tree, the link leads elsewhere, or cannot be followed.
-        _ => link,
+        // In the live tree, the same path leads elsewhere, or cannot be followed.
+        _ => named,
     };
     Ok((restored.clone(), restored))
 }

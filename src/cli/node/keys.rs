@@ -77,13 +77,15 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
         Ok(certificate) => certificate,
         Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke it")),
     };
-    // Tell the nodes of this machine's cluster too, but only if the certificate is from the CA that `keelfs setup` has
-    // made on this machine. Any other CA may belong to another cluster.
+    // The nodes keep a ledger of certificates. A certificate that is announced to them can be revoked by its name even
+    // if this machine is lost. `AUTHORITY` is the CA that `keelfs setup` has made for this machine's cluster. Any other
+    // CA may belong to another cluster, so its certificates are not announced.
     if !is_same(authority, Path::new(AUTHORITY)) {
         return;
     }
-    let own_node = find::node_of_package();
-    let announced = own_node.and_then(|own_node| block_on(announce(&own_node, name, &certificate)));
+    // The settings that the installed package keeps on this machine say how to reach its cluster.
+    let installed = find::node_of_package();
+    let announced = installed.and_then(|installed| block_on(announce(&installed, name, &certificate)));
     if let Err(why) = announced {
         warn(&format!(
             "the nodes do not list this certificate until you run `keelfs invite --list` on this machine: {why}"
@@ -97,7 +99,8 @@ fn name_of(dir: &Path) -> String {
     last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
 }
 
-/// The scope that `--path` and `--read-only` give a client's certificate. `None`: the client may use everything.
+/// The scope that `--path` and `--read-only` give a client's certificate. A [`Limit`] is such a scope: the only
+/// directory that the client sees, and whether the client may only read. `None`: the client may use everything.
 pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
     // `--path` is a path in the tree, such as `/app`. Warn if it looks like a local path through a mount, such as
     // `/srv/shared/app`. That is no error, because a directory with that path in the tree may be created later.

@@ -6,8 +6,8 @@
 //!
 //! The archives in the directory, a [`Series`], are the only list of the backups. Several machines may have the same
 //! directory: a run holds a lock in the cluster, so only one of them makes the backup. The cluster also keeps a
-//! [record] of each machine's plan and last result, so that `keelfs status` can report a missing backup. Even a cluster
-//! with full disks can store that record, in its reserve.
+//! [record] of each machine's plan and last result, so that `keelfs status` can report a missing backup. The nodes
+//! hold back some disk space, so they can store that record even when the cluster is full.
 
 mod report;
 mod run;
@@ -58,8 +58,9 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     if is_in_keelfs {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
-    let local = find::node_of_package()?;
-    if local.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
+    // `installed` has the data directory and the settings of the node that the package runs on this machine.
+    let installed = find::node_of_package()?;
+    if installed.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
         return refused("it is in the data directory of this node; name a directory on another disk");
     }
     // `/etc/fstab` may ask for a mount at or above the directory. While that mount is missing, the directory is on the
@@ -70,7 +71,8 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
 
     // The timer runs `keelfs nightly run` without naming a cluster, and so backs up the cluster of this machine. Check
     // that the directory does not contain the backups of another cluster.
-    let remote = Remote::of_machine(&local, None, ANSWER_TIME)?;
+    let other_certificate = None;
+    let remote = Remote::of_machine(&installed, other_certificate, ANSWER_TIME)?;
     let cluster = remote.cluster().await?;
     Series::create(&directory)?;
     let series = Series::open(&directory)?;
@@ -101,8 +103,9 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     })
 }
 
-/// Warns if the new plan keeps fewer backups than exist, or than the former plan did. That is easily overlooked: an
-/// omitted flag gets its default, which may keep less than before, or than the other machines do.
+/// Warns if the new plan would delete existing archives, its *surplus*, or has a lower `--keep` than the former plan.
+/// That is easily overlooked: an omitted flag gets its default, not its former value. The default may keep less than
+/// this machine did before, or than other machines do that use the same directory.
 fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
     let surplus = plan.surplus_archives(series);
     if surplus > 0 {
@@ -162,5 +165,7 @@ async fn remove_record(machine: &str) -> ExitResult {
         }
         record::remove(tree, machine).await.map_err(failed)
     };
-    Remote::of_machine(&find::node_of_package()?, None, ANSWER_TIME)?.with_tree(remove).await
+    let installed = find::node_of_package()?;
+    let other_certificate = None;
+    Remote::of_machine(&installed, other_certificate, ANSWER_TIME)?.with_tree(remove).await
 }

@@ -9,6 +9,9 @@ const BARS_LEFT: f64 = 240.0;
 const BARS_WIDTH: f64 = 500.0;
 const BAR_HEIGHT: f64 = 16.0;
 const HEAD_HEIGHT: f64 = 60.0;
+/// The width of one directory's entry in the legend. The entries stand side by side.
+const LEGEND_ENTRY_WIDTH: f64 = 430.0;
+/// A color for each directory. There are at most two: the measured directory, and the one in `--compare`.
 const COLORS: [&str; 2] = ["#2563eb", "#d97706"];
 /// The height of the strip below the rows, which has the labels of the scale.
 const FOOT_HEIGHT: f64 = 30.0;
@@ -34,8 +37,8 @@ pub fn svg(report: &Report) -> String {
 
 fn draw_legend(svg: &mut String, directories: &[String]) {
     for (number, directory) in directories.iter().enumerate() {
-        let left = 20.0 + 430.0 * number as f64;
-        let color = COLORS[number % 2];
+        let left = 20.0 + LEGEND_ENTRY_WIDTH * number as f64;
+        let color = COLORS[number % COLORS.len()];
         let _ = writeln!(svg, "<rect x=\"{left}\" y=\"14\" width=\"12\" height=\"12\" fill=\"{color}\"/>");
         text(svg, left + 18.0, 25.0, "start", directory);
     }
@@ -59,7 +62,7 @@ fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
         // The logarithm of a rate of 1 or less is not positive. The lower limit gives such a rate a visible bar.
         let length = BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES;
         let height = BAR_HEIGHT - 2.0;
-        let color = COLORS[bar % 2];
+        let color = COLORS[bar % COLORS.len()];
         let _ = writeln!(
             svg,
             "<rect x=\"{BARS_LEFT}\" y=\"{y}\" width=\"{length:.1}\" height=\"{height}\" fill=\"{color}\"/>"

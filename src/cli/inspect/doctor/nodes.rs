@@ -66,15 +66,16 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
 /// `client_list` is the list of nodes with which its mounts start.
 pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, client_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
-    // If a node refuses this machine's certificate as revoked, that is the only finding.
+    // A revoked certificate makes probes fail although their nodes run. Report only the revocation, because the advice
+    // of `no_connection`, to start the node or to open its port, would not help.
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
         let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
         return vec![Check::Keys.bad(why, advice)];
     }
 
     let members: Vec<_> = overview.iter().flat_map(|overview| &overview.nodes).map(|node| &node.report).collect();
-    let hosts = members.iter().map(|member| member.host.clone()).collect();
-    let mut findings = Vec::from_iter(client_list.and_then(|list| outdated_list(&list, hosts)));
+    let member_hosts = members.iter().map(|member| member.host.clone()).collect();
+    let mut findings = Vec::from_iter(client_list.and_then(|list| outdated_list(&list, member_hosts)));
     findings.extend(probes.iter().filter_map(|probe| no_connection(probe, &members)));
     findings.extend(mixed_clusters(probes));
 
@@ -146,9 +147,11 @@ fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Opti
     let check = match problem.name {
         // `check_responses` reports a node whose probe has failed.
         "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
-        // `clocks` compares each probed node with this machine, and so covers the problem of a node that has a probe. A
-        // problem without a node's report says that this machine's own clock is wrong, which `clocks` shows too.
-        "wrong-clock" if probe.is_some() || report.is_none() => return None,
+        // `clocks` reports each probed node whose clock differs from this machine's.
+        "wrong-clock" if probe.is_some() => return None,
+        // If all nodes differ from this machine by about the same offset, the problem blames this machine's clock, and
+        // names no node. `clocks` reports the same offset for each probed node.
+        "wrong-clock" if report.is_none() => return None,
         "wrong-clock" => Check::Clock,
         "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
         "data-missing" | "node-crashes" => Check::Nodes,

@@ -1,9 +1,12 @@
 //! `keelfs status --check` and `--wait`: the verdict for monitoring systems, cron and scripts.
 //!
-//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict. With `--news FILE`, it prints
-//! only when the problems have changed since it last printed, and FILE keeps that history between runs. `--wait`
-//! repeats the check until all nodes are ready. A cluster that does not answer is a verdict too, and no error:
-//! monitoring needs a result most when everything hangs.
+//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict, and `--wait` repeats the check
+//! until all nodes are ready. A cluster that does not answer is a verdict too, and no error: monitoring needs a result
+//! most when everything hangs.
+//!
+//! cron mails whatever a check prints. So `--check --news FILE` prints only if there is *news*: a problem has appeared
+//! or ended since the last printed verdict, and as many checks as `--after` says have seen that. A daily reminder of a
+//! lasting problem is news too. Between runs, FILE keeps the last printed problems and the counts of these checks.
 
 use super::message::{self, ProblemText};
 use super::news::CheckHistory;
@@ -108,8 +111,8 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state of the last printed
-/// verdict. If this verdict is suppressed, that is the state which an earlier run has saved in the file of `--news`.
+/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state for the exit code, which
+/// is that of the last printed verdict, possibly of an earlier run. So the exit code changes only with a message.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
@@ -128,8 +131,8 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
             return Err(why);
         }
     };
-    // The history counts how many checks have found each new problem, and `newest_first` sorts by these counts. So it
-    // must run before `observe`, which clears the counts when there is news.
+    // Among equally severe new problems, the one that most checks have seen is printed first, because it has caused the
+    // news. `observe` counts this check, but clears all counts if there is news. So take the order first.
     let order = history.newest_first(&verdict.problems);
     let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
@@ -162,8 +165,11 @@ fn use_file<T: Send + 'static>(
 /// or an upgrade.
 pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitResult {
     let begun = Instant::now();
-    // Two checks in a row must succeed. A machine that shuts down announces first the end of its mounts, and then the
-    // end of its node. A single check could fall between the two announcements, and find that node ready.
+    // Two checks in a row must succeed, because a single one can miss a machine that shuts down:
+    //
+    // 1. While its mounts stop, the machine holds a session that announces its shutdown. Its node counts as not ready.
+    // 2. The machine closes that session. Its node still runs, and for a moment looks ready.
+    // 3. The machine opens another such session before it stops the node, which again counts as not ready.
     let mut were_all_ready = false;
     let mut has_told_why = false;
     loop {
