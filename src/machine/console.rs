@@ -22,8 +22,8 @@ pub fn warn(text: &str) {
 /// `sd-daemon(3)` describes.
 pub fn write_message(priority: u8, text: &str) {
     let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
-    // A message may contain line breaks, which must stay. Other control characters can only come from names that users
-    // chose, and are escaped on a terminal. So each line is converted separately.
+    // On a terminal, `for_stderr` escapes control characters, which can come from names that users chose. It would
+    // escape the message's own line breaks too, so it gets one line at a time.
     let lines: Vec<String> = text.split('\n').map(|line| for_stderr(line.as_bytes())).collect();
     // `Lines` is the writer of this process's log messages, which go to standard error.
     let _ = Lines.write_all(format!("{mark}keelfs: {}\n", lines.join("\n")).as_bytes());

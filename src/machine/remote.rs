@@ -6,8 +6,12 @@
 //!
 //! The time limit counts from the creation of the `Remote`, so the requests of a subcommand share it.
 //!
-//! A user may name only addresses, and no cluster id. So before its first request, a `Remote` asks the nodes for their
-//! cluster, and *chooses* that cluster. Later requests go only to nodes of the chosen cluster.
+//! A `Remote` must not mix the nodes of two clusters. Two steps narrow down which nodes it accepts:
+//!
+//! 1. Its creator may know the id of the cluster, as from a data directory. That is the *expected* cluster. If the user
+//!    has named only addresses, no cluster is expected, and the addresses may lead to nodes of several clusters.
+//! 2. Before its first request, the `Remote` asks the nodes for their cluster, and *chooses* one. Later requests go
+//!    only to nodes of the chosen cluster.
 
 use crate::client::{self, Chosen, NODES_VARIABLE, TreePath, choose_cluster, look_up, no_response};
 use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
@@ -122,8 +126,8 @@ impl Remote {
         client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
 
-    /// A client for access by path. A subcommand that only reads metadata can use this directly. Others use
-    /// [`Remote::with_tree`], which also ends the session.
+    /// A client for access by path. It opens a session when it first needs one, and the caller must then close the
+    /// client, as [`Remote::with_tree`] does. A subcommand that only reads metadata needs no session.
     pub async fn tree(&self) -> ExitResult<client::Client> {
         self.check_access().await?;
         let mut tree = client::Client::with_session(self.client(), &purpose(), self.timeout);
@@ -196,8 +200,8 @@ impl Remote {
         self.chosen.get().map_or(self.cluster, |chosen| chosen.id)
     }
 
-    /// A `Remote` for the same nodes that is restricted to the cluster that responds now, even if later another
-    /// cluster responds at these addresses.
+    /// A new `Remote` for the same nodes, which expects the cluster that responds now. It accepts no other cluster that
+    /// may later respond at these addresses. Unlike [`Remote::choose_cluster`], this fails if no node responds in time.
     pub async fn pinned(self) -> ExitResult<Remote> {
         self.check_access().await?;
         let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
@@ -206,6 +210,7 @@ impl Remote {
 
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
+        let session_label = "status";
         let deadline = self.deadline().min(Instant::now() + limit);
         // The query may go to a node that is catching up, which answers only when it has caught up. So if there is no
         // answer after a fifth of the time, the same query is also sent to the leader.
@@ -213,10 +218,10 @@ impl Remote {
             tokio::time::sleep(limit / 5).await;
             let roster = self.client().roster(deadline).await.ok()?;
             let leader = self.leader_in(&roster).await?;
-            Some(is_confirmed_by_majority(leader.proxy("status"), deadline).await)
+            Some(is_confirmed_by_majority(leader.proxy(session_label), deadline).await)
         };
         tokio::select! {
-            is_confirmed = is_confirmed_by_majority(self.proxy("status"), deadline) => is_confirmed,
+            is_confirmed = is_confirmed_by_majority(self.proxy(session_label), deadline) => is_confirmed,
             Some(true) = Box::pin(through_leader) => true,
         }
     }
@@ -253,8 +258,7 @@ impl Remote {
 
     /// The members that are witnesses, according to the node that has sent this roster.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
-        // Ask the leader if the roster is from the leader. Only such a roster says how many nodes may fail, because
-        // only the leader knows which nodes respond.
+        // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader
             && let Some(leader) = self.leader_in(roster).await
@@ -291,11 +295,13 @@ impl Remote {
         let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);
         let (mut overview, has_majority) =
             tokio::join!(self.overview(roster, lookup_time), self.has_majority(MAJORITY_TIMEOUT));
+        // The overview says how many nodes may fail only if it has seen a leader with a majority.
+        let has_seen_leader = overview.may_fail.is_some();
         if !has_majority {
             overview.note_missing_majority();
-        } else if overview.may_fail.is_none() {
-            // The overview has seen no leader with a majority, yet the read was confirmed. So an election has ended in
-            // between, and the overview is out of date.
+        } else if !has_seen_leader {
+            // The confirmed read proves that there is a leader. So an election has ended since the nodes reported, and
+            // the overview is out of date.
             overview = self.overview(self.roster().await?, lookup_time).await;
         }
         Ok((overview, has_majority))
@@ -313,7 +319,8 @@ impl Remote {
         members.map_err(|_| self.no_response())
     }
 
-    /// The metrics of the first node that responds.
+    /// The metrics of the first node that responds. The outer `Err` is that of [`Remote::check_access`], and the inner
+    /// one is that of the request for the metrics.
     pub async fn metrics(&self) -> ExitResult<Result<String, Failure>> {
         self.check_access().await?;
         Ok(self.client().metrics(self.deadline()).await)
@@ -364,17 +371,12 @@ impl Remote {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 
-    /// Asks the node at `address` to connect to `node_address`, the address of a node that is about to join. The caller
-    /// listens there, and identifies itself by `token`. `Some(Err(_))` says why the connection has failed. `None`: the
-    /// node cannot make this test.
-    pub async fn reaches(
-        &self,
-        address: SocketAddr,
-        node_address: &NodeAddress,
-        token: Uuid,
-    ) -> Option<Result<(), String>> {
+    /// Tests whether the member at `member` can connect to `newcomer`, the address of a node that is about to join. The
+    /// caller must listen at `newcomer`, and send `token` on each connection, so that the member can tell the caller
+    /// from another program. `Some(Err(_))` says why the test has failed. `None`: the member cannot make this test.
+    pub async fn reaches(&self, member: SocketAddr, newcomer: &NodeAddress, token: Uuid) -> Option<Result<(), String>> {
         let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
-        self.only(address).ok()?.reaches(node_address, token, deadline).await
+        self.only(member).ok()?.reaches(newcomer, token, deadline).await
     }
 
     /// Start a scrub of the node, and return its number.

@@ -96,8 +96,9 @@ impl ClusterDir {
                 "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
                 file.display()
             ))),
-            // `keelfs cluster start` can write the file again from the nodes' data. But it would then lose what only
-            // this file has, such as the mount option `ro`. So the advice begins with a correction by hand.
+            // The nodes still have their data, from which `keelfs cluster start` can write the file again. But what
+            // only the file has, such as the mount option `ro`, would be lost. So the message first suggests a
+            // correction by hand.
             Err(Unusable::Damaged(why)) if !ClusterDir::nodes_in(dir).is_empty() => Err(ExitError::failed(format!(
                 "cannot use {}: {why}. Correct the file, and repeat this command. Or rename the file: `keelfs cluster \
                  start --dir {}` then writes it again, without the places and options of the mounts",
@@ -311,11 +312,13 @@ fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
     let mut ids: Vec<_> = config.nodes.iter().map(|node| node.id).collect();
     ids.sort_unstable();
     ids.dedup();
-    match (config.nodes.len(), ids.len()) {
-        (0, _) => Err(damaged("it lists no node")),
-        (listed, different) if listed != different => Err(damaged("it lists a node twice")),
-        _ => Ok(config),
+    if ids.is_empty() {
+        return Err(damaged("it lists no node"));
     }
+    if ids.len() < config.nodes.len() {
+        return Err(damaged("it lists a node twice"));
+    }
+    Ok(config)
 }
 
 /// A selection of the nodes of a local cluster.

@@ -1,8 +1,8 @@
 //! Finds the running processes and mounts of a cluster that `keelfs cluster` has started.
 //!
-//! Each node reports on itself over the network. But the mounts of such a cluster were started by `keelfs cluster`, so
-//! the nodes know nothing of them. Therefore the processes and the state of the mounts are looked up on this machine,
-//! and added to the nodes' reports.
+//! Each node reports on itself over the network. But a node can report the state of a mount only if it has started that
+//! mount itself, and here `keelfs cluster` starts the mounts. So this module looks up the processes and the mounts on
+//! this machine, and adds them to the nodes' reports.
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::machine::error::ExitResult;
@@ -31,6 +31,7 @@ pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
     let addresses = nodes.iter().map(|node| (node.id, node.address));
     let mut reports = block_on(async { Ok(gather(remote.client(), addresses).await) })?;
     for (report, node) in reports.iter_mut().zip(nodes) {
+        // A node that hangs reports no pid, but its process can be found on this machine.
         report.pid = server(cluster, node).map(|server| server.pid).or(report.pid);
         report.mount = node.mount.clone();
     }
@@ -69,8 +70,8 @@ pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
 }
 
-/// The state of any cluster, and whether a majority has confirmed a read. If `keelfs cluster` runs that cluster on this
-/// machine, its dead mounts are added.
+/// The state of the cluster of `remote`, and whether a majority has confirmed a read. The cluster need not be one of
+/// `keelfs cluster`. If it is, and runs on this machine, its dead mounts are added.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
     // The nodes of `keelfs cluster` listen on loopback, so for other clusters the search is skipped.

@@ -39,8 +39,8 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str
 /// Locks a node's data directory, and waits up to `limit` for that. `None`: the directory is missing, or cannot be
 /// locked although no process uses it.
 ///
-/// Fails if another process keeps the lock. Either the node's process does not end, or it was never told to end,
-/// because `server` has not found it. That happens if the node runs from a renamed copy of the keelfs program.
+/// Fails if another process keeps the lock. That may be a node that does not end. It may also be a node that was never
+/// told to end: the search for processes goes by the name of the program, and can miss a renamed copy of keelfs.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
     let data = cluster.data(node.id);
     let deadline = Instant::now() + limit;
@@ -50,7 +50,7 @@ fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitRe
     loop {
         match DirectoryLock::acquire(&data) {
             Ok(lock) => return Ok(Some(lock)),
-            // A process that ends releases its files last.
+            // A process can seem to have ended shortly before the kernel releases its files, and with them the lock.
             Err(StorageError::InUse { .. }) if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
             Err(StorageError::InUse { holder, .. }) => {
                 return Err(ExitError::failed(format!(
@@ -91,7 +91,8 @@ pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
 fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
     let is_keelfs_mount = points::found(path) == Found::Ours;
     if !is_keelfs_mount {
-        // While nothing is mounted, keelfs keeps programs out of a mount point. Make it an ordinary directory again.
+        // After a failed mount, keelfs leaves the mount point inaccessible, so that programs do not write to the local
+        // disk. `reopen` undoes that. It does nothing if another file system is mounted at the path.
         points::reopen(path);
         return Ok(());
     }

@@ -1,7 +1,10 @@
-//! Finds the processes that would prevent an unmount, or keep the old mount afterwards.
+//! Finds the processes that use a mount. There are two kinds:
 //!
-//! A shell whose working directory is in the mount is of the first kind. A container with a volume in the mount is of
-//! the second. The search reads only `/proc`, and sends no request to a mount.
+//! * A process that has a file or its working directory in the mount, such as a shell. It prevents an unmount.
+//! * A process whose mount namespace has its own copy of the mount, such as a container with a volume. The copy stays
+//!   after the host has unmounted the original.
+//!
+//! The search reads only `/proc`, and sends no request to a mount.
 
 use super::mount_table::{Device, MountTable};
 use super::workloads;

@@ -40,8 +40,8 @@ pub struct Invitation {
     /// The inviting machine was set up with `--containers`.
     #[serde(default)]
     pub containers: bool,
-    /// The main mount options of the inviting machine, separated by commas. The new machine does not apply them, but
-    /// warns if it lacks one.
+    /// Those mount options of the inviting machine on which all machines should agree, such as `write-behind`,
+    /// separated by commas. The new machine does not apply them, but warns if it lacks one.
     #[serde(default)]
     pub options: String,
     /// The new node is a witness.

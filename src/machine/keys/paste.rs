@@ -31,7 +31,8 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
         let ready = poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&PAUSE))?;
         if ready == 0 {
             pauses += 1;
-            // Each case applies to one count only, so that a long silence does not repeat a message.
+            // The first pause ends a complete paste. After the second, an incomplete one gets a hint. Each case matches
+            // one count only, so that a long silence does not repeat a message.
             match pauses {
                 1 if is_complete(&bytes) => break,
                 2 if !bytes.is_empty() => warn("the invitation is incomplete: paste the rest, or press Ctrl-C"),
@@ -58,8 +59,10 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
 struct Terminal(Termios);
 
 impl Terminal {
-    /// Turns off echo, line editing and signal keys. By default, a terminal would show the secret, and cut its line
-    /// after 4095 bytes. `None`: standard input is not a terminal.
+    /// Turns off three features of the terminal. Echo would show the secret. Line editing would cut the line after 4095
+    /// bytes. A signal key such as Ctrl-C would end this process before it has restored the modes.
+    ///
+    /// `None`: standard input is not a terminal.
     fn prepare() -> Result<Option<Terminal>> {
         let Ok(before) = tcgetattr(stdin()) else { return Ok(None) };
         let mut modes = before.clone();

@@ -87,13 +87,14 @@ impl Registry {
         }
 
         for list in authority_ledger.entries(LedgerPart::Revocations) {
-            // The merged ledger includes this machine's own files, so the nodes may lack a list that the ledger has
-            // already. Therefore each list is sent, new or not.
+            // Each list is sent, even if the merged ledger has it already. The ledger may have got the list from
+            // `revoked.pem` in this machine's certificate directory, and not from a node.
             self.send_to_all(&list).await;
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
-            // The nodes may not have recorded all uses of a certificate that was issued earlier.
+            // Nodes record when a certificate is used, and a *tracked* certificate without such a record counts as
+            // unused. But this one may date from a release whose nodes recorded nothing.
             let is_tracked = false;
             self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }

@@ -1,9 +1,13 @@
 //! Logging of the process, by default to standard error.
 //!
-//! Users filter the log by the *parts* of the program, as in `KEELFS_LOG=keelfs::raft=debug`. In earlier releases,
-//! these names were the paths of modules, and their filters must keep working. But `tracing` knows an event by its
-//! *target*, the present path of its module, such as `keelfs_raft::…`, because that part is a separate crate now. So
-//! this module translates filters from parts to targets, and log lines from targets back to parts.
+//! The code that writes a log line has two names:
+//!
+//! * Its *target* is the path of its module, such as `keelfs_raft::replica`. `tracing` knows only this name.
+//! * Its *part* is the name for users, as in the filter `KEELFS_LOG=keelfs::raft=debug`. It is the path that the module
+//!   had in earlier releases, before it was moved, mostly into a crate of its own.
+//!
+//! Existing filters must keep working. So this module translates filters from parts to targets, and log lines from
+//! targets back to parts.
 
 use super::system_log::LogWriter;
 use crate::fuse::log_of_killed_caller;
@@ -39,8 +43,9 @@ const PARTS: [(&str, &str); 10] = [
 
 /// Start logging, with the filter in `KEELFS_LOG` or else `default`.
 ///
-/// With `must_not_wait`, a background thread writes the lines, to `writer` or else to standard error. Without it, each
-/// line goes directly to standard error, and nothing is written to `writer`.
+/// `must_not_wait` is for a node or a mount, which must not stand still because its log is slow or nobody reads it. A
+/// background thread then writes the lines, to `writer` or else to standard error. Only that thread uses `writer`:
+/// without `must_not_wait`, each line goes directly to standard error.
 pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     let wanted = with_targets(std::env::var(LOG_VARIABLE).unwrap_or_default());
     let (filter, filter_error) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {

@@ -47,9 +47,12 @@ impl Local {
         Ok(Some((Uuid::nil(), nodes)))
     }
 
-    /// The certificate directory: the one that a flag has `named`, or else the one of the settings. The environment
-    /// variable KEELFS_TLS overrides the settings. If it applies, the result is `None`, and the caller reads the
-    /// variable.
+    /// The certificate directory to pass to `client::load_keys`. The first of these cases applies:
+    ///
+    /// 1. A flag has `named` a directory: that directory.
+    /// 2. The environment variable KEELFS_TLS is set: `None`, for which `load_keys` reads the variable itself.
+    /// 3. The settings name a directory with a readable key: that directory.
+    /// 4. Otherwise `None`, and no certificate is used.
     pub fn keys(&self, named: Option<&Path>) -> Option<PathBuf> {
         let has_variable = std::env::var_os(KEYS_VARIABLE).is_some_and(|text| !text.is_empty());
         let configured = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
@@ -86,7 +89,10 @@ impl Local {
     pub fn open_node(&self) -> ExitResult<DataDirectory> {
         if !DataDirectory::exists(&self.data) {
             self.check_access()?;
-            if self.settings_of_package().is_some() && Path::new(NODES).exists() {
+            // `NODES` describes the installation of the package. It explains nothing if the user has named other
+            // settings or another data directory.
+            let is_about_package = self.settings_of_package().is_some();
+            if is_about_package && Path::new(NODES).exists() {
                 return Err(ExitError::failed("this machine is a client, and has no node"));
             }
         }

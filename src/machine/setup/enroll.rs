@@ -4,8 +4,9 @@
 //! * [`accept`]: each further machine brings an invitation.
 //! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
 //!
-//! Each function checks all that it can before its first change. So after a failed check, the user can repeat
-//! `keelfs setup` with other flags. `machine.save()` writes the flags to the settings file.
+//! `machine.save()` writes the flags of `keelfs setup` to the settings file, where a later setup cannot change them. So
+//! each function checks all that it can before it saves or changes anything. After a failed check, the user can then
+//! repeat `keelfs setup` with other flags.
 
 use super::client;
 use super::credentials::ChosenKeys;
@@ -62,8 +63,8 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     let address = machine.address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
-    // Test that the node can listen at the address. Drop the listener at once, so that the port is free for the node.
-    // No caller is expected, so the token that the listener would send is nil.
+    // Test that the node can listen at the address. `answer_at` listens, and sends a token to whoever connects. Here
+    // any token will do, because the listener is dropped at once, which frees the port for the node.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
 
     if !has_authority {
@@ -94,7 +95,8 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     if let Some(own) = &node
         && own.cluster != invitation.cluster
     {
-        // Both cases are errors: an unrelated cluster fails here, and one that `keelfs recover` has made fails below.
+        // A node cannot move to another cluster. `check_lineage` fails if the two clusters are unrelated. If it passes,
+        // `keelfs recover` has made the invitation's cluster from the node's, and the machine needs a new node.
         check_lineage(own, invitation.cluster)?;
         return Err(ExitError::failed(
             "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
@@ -105,9 +107,10 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
 
     // A machine that is a node already can only get a new certificate and new settings.
     if let Some(own) = &node {
+        // A node cannot serve with the certificate of a client.
         check_keys(Some(&credentials.keys))?;
-        // An invitation for a witness suits only a node that is a witness. A witness marks its data directory only
-        // while it runs, so if the mark is missing, ask the cluster.
+        // An invitation for a witness suits only a node that is a witness. A witness that has not run yet lacks the
+        // mark in its data directory, so if the mark is missing, ask the cluster.
         if invitation.witness && !witness::is_marked(&own.path) {
             let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
             check_witness(&remote, own).await?;
@@ -155,6 +158,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     // Lock the data directory, so that the old node cannot start while it is being replaced.
     let lock = if has_data { DirectoryLock::acquire(&machine.data).map(Some) } else { Ok(None) };
     let _lock = match lock {
+        // A node that runs is not replaced. Only its settings, and perhaps its certificate, are updated.
         Err(StorageError::InUse { .. }) => {
             warn("this machine's node runs, and stays. To replace it, first run `systemctl stop keelfs`");
             return match invitation {
@@ -171,6 +175,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
         _ => return Err(ExitError::failed(format!("this machine knows no other node: {WITH_INVITATION}"))),
     };
     let credentials = ChosenKeys::choose(machine, invitation, choices.new_keys)?;
+    // The new node cannot serve with the certificate of a client.
     check_keys(Some(&credentials.keys))?;
     // The nil id accepts any cluster, because `keelfs recover` may have given the cluster a new id.
     let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;

@@ -17,8 +17,9 @@ pub async fn service(machine: &Machine, deadline: Instant) -> ExitResult<bool> {
     }
     // `enable` also has systemd run keelfs's generator again, which orders other units after the node.
     let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
-    // A node that was removed while it was down learns of its removal only at this start. `machine.node()` then fails.
-    // Return that error rather than the one of systemctl, because it says how to replace the node.
+    // The start may have failed because the node was removed while it was down, and has learnt of that only now.
+    // `machine.node()` reads the data directory again, and then fails with advice on how to replace the node. That
+    // error helps more than the one of systemctl, so it goes first.
     machine.node()?;
     started?;
     Ok(true)

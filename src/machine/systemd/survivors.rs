@@ -45,9 +45,11 @@ fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     users
 }
 
-/// The names of the services that contain these processes, and that still run. systemd stops such a service later, and
-/// the mounts may depend on the service until then: it may be the VPN through which they reach the cluster, for
-/// example. If systemd does not answer, all services count as running.
+/// The names of the services that contain these processes, and that still run. If systemd does not answer, all services
+/// count as running.
+///
+/// Such a service is spared because the mounts may depend on it: it may be the VPN through which they reach the
+/// cluster, for example. systemd stops it later in the shutdown.
 fn running_services(users: &[MountUser]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = users.iter().filter_map(MountUser::service).map(String::from).collect();
     match units::show(&Vec::from_iter(names.iter().cloned())) {
