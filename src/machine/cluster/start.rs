@@ -94,15 +94,16 @@ fn create_files(cluster: &ClusterDir) -> ExitResult {
     cluster.save()
 }
 
-/// Saves new mount points for the nodes of an existing cluster. A node that is not in `wanted` gets no mount. Fails if
-/// a mount point that is to be given up is still mounted.
+/// Changes the mount points in cluster.toml to `wanted`. A node that is not in `wanted` gets no mount. This only saves
+/// the setting: [`bring_up`] mounts. Fails if a mount point that is to be given up is still mounted.
 pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> ExitResult {
     for node in &cluster.config.nodes {
         let Some(path) = &node.mount else { continue };
         if wanted.get(&node.id) == Some(path) {
             continue;
         }
-        // `Found::Ours` is any keelfs mount. One that another cluster or a user has made is no obstacle.
+        // `Found::Ours` is any keelfs mount, and a foreign one is that of another cluster or a user. Only a mount of
+        // this cluster must be stopped first.
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `{}` first",
@@ -133,7 +134,7 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
     cluster.save()
 }
 
-/// Fails if another cluster or a user has mounted keelfs at this path since this cluster used it.
+/// Fails if another cluster or a user has a keelfs mount at this path.
 pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
     if is_foreign_mount(cluster, path) {
         Err(ExitError::failed(format!(
@@ -176,7 +177,7 @@ pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) 
     start_missing(cluster, nodes, timeout).map_err(|error| with_running_nodes(cluster, error))
 }
 
-/// Add to the error of a start how many nodes keep running, and the command that stops them.
+/// Extends an error of `keelfs cluster start`: says how many nodes keep running, and which command stops them.
 pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
     let running = match cluster.nodes().filter(|node| server(cluster, node).is_some()).count() {
         0 => return error,
@@ -189,6 +190,7 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
 
 fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
     let stopped: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
+    // Another process may have taken a port while its node was stopped. The texts are advice for the error message.
     for node in &stopped {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
         if let Some(address) = node.cs733 {
@@ -312,6 +314,7 @@ fn wait_for(
             return Ok(());
         }
         if Instant::now() >= deadline {
+            // Erase the line of progress from the terminal.
             drop(progress);
             return Err(timed_out(starting, &waiting_for));
         }

@@ -1,5 +1,8 @@
 //! The mounts that this machine makes by itself, and how to connect to their clusters. There are two kinds: the mount
 //! that the node starts according to its settings, and the lines of `/etc/fstab`.
+//!
+//! The node's settings are those in the settings file of the installed package. [`settings::path_of_package`] reads one
+//! setting from that file, such as `mount`, whose value is a path.
 
 use super::export::TLS_OPTION;
 use super::fstab::{self, FstabLine};
@@ -17,7 +20,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// `keelfs remount` holds a lock on this file while it runs.
+/// `keelfs remount`, which unmounts these mounts and mounts them again, holds a lock on this file while it runs.
 pub const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
 
 /// Whether `keelfs remount` runs now.
@@ -56,7 +59,8 @@ pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
 }
 
-/// The cluster of a line of fstab. `own_keys` finds the certificate directory for a line that names none.
+/// The cluster of a line of fstab. If the line has no option `tls=`, `own_keys` is called with the line's nodes, and
+/// returns this machine's certificate directory for them, if there is one.
 pub fn cluster_of(
     line: &FstabLine,
     own_keys: impl Fn(&NodeList) -> Option<PathBuf>,

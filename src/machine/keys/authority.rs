@@ -33,7 +33,7 @@ impl Authority<'_> {
         self.directory().join("ca-key.pem").exists()
     }
 
-    /// The first of `key-1`, `key-2`, … that neither this copy of the CA nor the cluster knows.
+    /// The first of `key-1`, `key-2`, … that names no certificate in this directory or in the cluster's `ledger`.
     pub fn unused_name(&self, ledger: &Ledger) -> String {
         let is_unused = |name: &String| {
             let is_recorded = self.directory().join(INVITED).join(name).exists();
@@ -90,8 +90,10 @@ impl StagingDirectory {
     /// Creates an empty directory beside `target`.
     ///
     /// A process that is killed leaves its staging directory behind, perhaps with a private key in it. The directory
-    /// always has the same name, so that the next call finds and deletes it. For the same reason, the caller must make
-    /// sure that no other process is using a staging directory there, for example by a lock.
+    /// always has the same name, so that the next call finds and deletes it.
+    ///
+    /// This call would also delete a staging directory that another process is still filling. The caller must exclude
+    /// that, for example by a lock.
     pub fn of(target: &Path) -> ExitResult<StagingDirectory> {
         let parent = target.parent().unwrap_or(target);
         // An error can be ignored here: if a leftover directory stays, the creation below fails.
@@ -125,7 +127,8 @@ impl StagingDirectory {
     }
 }
 
-/// Copy the certificate of the directory `keys` to the CA, where `keelfs invite` finds it. Returns the copy's path.
+/// Copies the certificate in the certificate directory `keys` to `invited/NAME/ID.pem` in the CA's directory, so that
+/// it can be listed and revoked by its name. Returns the copy's path.
 pub fn record(authority: &Path, name: &str, keys: &Path) -> ExitResult<PathBuf> {
     write_record(authority, name, keys).context(|| format!("cannot record the certificate in {}", authority.display()))
 }

@@ -24,6 +24,7 @@ pub async fn create(
     let cluster = remote.cluster().await?;
     let roster = remote.roster().await?;
     let nodes = roster.nodes.values().filter_map(|entry| entry.member.address.parse().ok()).collect();
+    // The registry merges the ledgers of all nodes and of the CA, and sends each new record to the nodes.
     let mut registry = Registry::of_cluster(remote, authority).await?;
 
     // Issue the certificate into a temporary directory, and read it from there into the invitation. The lock keeps
@@ -38,8 +39,8 @@ pub async fn create(
     let recorded_copy = authority.issue(&name, role, limit, staged.path())?;
     let mut invitation = Invitation::new(cluster, nodes, staged.path())?;
 
-    // This process may now wait for long, for a node or for the reader of its output. Meanwhile the new private key
-    // must not lie on the disk, and the CA must not stay locked.
+    // The next steps can take long: a node may be slow to take the record, and printing the invitation can block.
+    // Meanwhile the new private key must not lie on the disk, and the CA must not stay locked.
     drop(staged);
     drop(lock);
 
@@ -56,7 +57,8 @@ pub async fn create(
 }
 
 /// Adds a certificate that was made without an invitation to the ledger of this machine's cluster. Then the certificate
-/// can be revoked by its name even if this machine is lost.
+/// can be revoked by its name even if this machine is lost. Does nothing if there is no ledger: this machine has no
+/// cluster, or its cluster uses no certificates.
 pub async fn announce(local: &Local, name: &str, certificate: &Path) -> ExitResult {
     if local.cluster()?.is_none() {
         return Ok(());

@@ -32,7 +32,8 @@ pub struct Revocation {
 /// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found. Without a
 /// cluster, the certificates are still revoked in the CA.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
-    // Ask the nodes which of them are ready to store changes, and merge their ledgers with the CA's into a `Registry`.
+    // Ask the nodes for two things. The readiness says which voters can store changes, for `check_safe`. The registry
+    // has the merged ledgers of the nodes and the CA, and a connection to each node that has answered.
     let (readiness, of_cluster) = match &remote {
         Ok(remote) => tokio::join!(readiness_of(remote), Registry::of_cluster(remote, authority)),
         Err(error) => (None, Err(error.clone())),
@@ -120,7 +121,8 @@ fn check_safe(
     } else if own.is_some_and(|own| serials.contains(&own)) {
         Err("this command uses that certificate. Replace it first: see --new-keys in `keelfs setup --help`".into())
     } else if stops_reads || stops_changes {
-        // If some voters are not ready, mending them may make the node dispensable. `faults` names them, with remedies.
+        // If some voters are not ready, the user can mend them, and the majority may then no longer need the node whose
+        // certificate is to be revoked. `faults` names these voters, with remedies.
         let advice = if readiness.unready.is_empty() { ". Remove that node first".into() } else { readiness.faults() };
         Err(format!("the majority depends on a node with that certificate{advice}"))
     } else {
@@ -158,8 +160,8 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
-            // The revoked machine itself does not respond, as is usual after its loss. It cannot return, so it needs no
-            // warning.
+            // The revoked machine itself does not respond, as is usual after its loss. The other nodes refuse it from
+            // now on, so the warning below, that it learns of this when it returns, would be wrong.
             Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Unsupported) => {

@@ -3,9 +3,10 @@
 //! Two processes share this deadline. The *holder*, `keelfs lock` itself, renews the lock and moves the deadline. Its
 //! child, the *guard*, runs the command, and kills the command when no time is left.
 //!
-//! A holder that is stopped cannot renew its lock. Normally another timer (see `job`) then kills the holder, and the
-//! guard notices that death. But if the holder is the first process of a pid namespace, the kernel drops the `SIGKILL`
-//! of that timer (`sig_task_ignored` in kernel/signal.c). So the guard must know the deadline itself.
+//! A holder that is stopped, as by `SIGSTOP`, cannot renew its lock. For this case, `job` sets a *kill timer*, by which
+//! the kernel sends `SIGKILL` to the holder at the deadline. The guard notices the holder's death, and kills the
+//! command. But if the holder is pid 1 of a pid namespace, as in a container, the kernel drops that signal
+//! (`sig_task_ignored` in kernel/signal.c). So the guard must also know the deadline itself, which this file provides.
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{
@@ -20,7 +21,8 @@ use std::time::Duration;
 /// The environment variable that tells the guard the number of the timer's descriptor.
 pub const VARIABLE: &str = "KEELFS_GUARD_TIMER";
 
-/// A timerfd that the holder and the guard share. Its clock also counts while the machine sleeps.
+/// A timerfd that serves as a shared variable: the holder sets it, and the guard asks it how much time is left. Its
+/// clock also counts while the machine sleeps.
 pub struct Deadline(OwnedFd);
 
 impl Deadline {
@@ -46,7 +48,8 @@ impl Deadline {
         Ok(Deadline(timer))
     }
 
-    /// Sets the deadline, as time since the boot. Zero disarms the timer, which then reports that no time is left.
+    /// Sets the deadline, as time since the boot. The kernel takes zero as a request to disarm the timer. That has the
+    /// same effect as a deadline in the past: [`Deadline::time_left`] returns zero.
     pub fn set(&self, since_boot: Duration) -> Result<()> {
         let it_value = since_boot.try_into().map_err(Error::other)?;
         let setting = Itimerspec { it_interval: Timespec::default(), it_value };

@@ -12,7 +12,8 @@ pub struct Process {
     /// The ids of the process group and the process session. Each is 0 if it began in another pid namespace.
     pub group: i32,
     pub sid: i32,
-    /// The signal that has stopped the process, or 0 if the signal is unknown. `None`: the process is not stopped.
+    /// The signal that has stopped the process. `Some(0)`: the process is stopped, but `/proc` does not show by which
+    /// signal. `None`: the process is not stopped.
     pub stopped_by: Option<i32>,
 }
 
@@ -47,10 +48,10 @@ pub fn send(pid: i32, signal: Signal) {
     }
 }
 
-/// The descendants of this process, each after its parent. A process for which `counts` is false is left out, together
-/// with its own descendants.
-pub fn descendants(counts: impl Fn(i32) -> bool) -> Vec<Process> {
-    let pids = proc::processes().map(|pid| pid as i32).filter(|pid| counts(*pid));
+/// The descendants of this process, each after its parent. A process for whose pid `is_included` is false is left out,
+/// together with its own descendants.
+pub fn descendants(is_included: impl Fn(i32) -> bool) -> Vec<Process> {
+    let pids = proc::processes().map(|pid| pid as i32).filter(|pid| is_included(*pid));
     let mut all: Vec<Process> = pids.filter_map(Process::read).collect();
     let mut found = Vec::new();
     let mut parents = vec![own_pid()];

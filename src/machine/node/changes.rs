@@ -10,6 +10,7 @@ use crate::raft::{Member, MemberChange, MemberChanged, Roster};
 /// Change the membership, and return the id of the node concerned. `what` names the change for errors, as in
 /// `remove node 3`.
 pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> ExitResult<NodeId> {
+    // Fail early, and with the cause, if no node runs or the nodes refuse this client's certificate.
     remote.check_access().await?;
     outcome(remote.change_members(change).await, what)
 }

@@ -24,9 +24,8 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// An `advice` for [`check_address`], whose error ends with "use" and these words. If the members can reach the address
-/// only while the node runs, step 1 cannot succeed. The user must then reserve a node id with `keelfs member add`, and
-/// join with that id.
+/// Ends the error message of [`check_address`]: "If they can reach it only once the node runs, use …". In such a
+/// network, step 1 cannot succeed. The user must then reserve a node id with `keelfs member add`, and join with it.
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.
@@ -81,6 +80,7 @@ pub async fn add_member(
         named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
     };
 
+    // These are the steps of the function `change_members`, with a fallback for one error.
     remote.check_access().await?;
     match remote.change_members(add_by_name).await {
         // Nodes of an earlier release do not accept host names, so give them the IP address.
@@ -93,9 +93,9 @@ pub async fn add_member(
     }
 }
 
-/// Check the address of a new node, which need not be an address of this machine: the data directory may be prepared
-/// here for another machine, where nothing listens yet. `replaced` is the member that the new node will replace, and is
-/// left out of the test.
+/// Like [`check_address`], but also accepts an address of another machine: the data directory may be prepared here, and
+/// then moved to that machine, where nothing listens yet. `replaced` is the member that the new node will replace, and
+/// is left out of the test.
 pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> ExitResult {
     let ip = node_address.looked_up().await.ok().map(|address| address.ip());
     let is_group_address = ip.is_some_and(|ip| ip.is_multicast() || ip == Ipv4Addr::BROADCAST);

@@ -23,7 +23,8 @@ use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-/// How long the start of the mount's process may delay the node: its directory may be on a disk that does not respond.
+/// How long the node waits for the mount's process to be started. That start can hang, because the mount point may be
+/// on a disk that does not respond.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time limit of one query that tests whether a majority answers.
@@ -45,8 +46,8 @@ pub fn run_node(
     let data = options.data.clone();
     let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {
-        // While the process waits for a valid certificate, a task in this set ends the process upon a signal. The set
-        // is dropped, which cancels the task, once the node runs and handles signals itself.
+        // If `wait_for_keys` has to wait, it puts a task into this set that ends the process upon a signal such as
+        // SIGTERM. Once the node runs, it handles these signals itself. Dropping the set then cancels the task.
         let mut until_running = JoinSet::new();
         if let Some(directory) = keys {
             options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
@@ -79,8 +80,9 @@ pub fn run_node(
         // would count that as a failure of the service, so readiness is reported now.
         notify::ready();
     }
-    // The directory under the mount is inaccessible to programs. A removed node makes it accessible again. Any other
-    // node only logs that its mount stays.
+    // The local directory under the mount was made inaccessible, so that programs never write to the local disk in
+    // place of the tree (see `mount::guard`). A removed node will not mount there again, and makes the directory
+    // accessible. Any other node only logs that its mount stays.
     if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
@@ -89,9 +91,11 @@ pub fn run_node(
 
 /// Load the certificate, as soon as it is valid by this machine's clock.
 ///
-/// A certificate that is not valid yet is always waited for. An expired certificate cannot be told from a clock that is
-/// far ahead. systemd would never start a failed node again, so under systemd the node waits until the certificate or
-/// the clock is corrected. Without systemd, an expired certificate is an error at once.
+/// * If the certificate is not valid yet, this waits.
+/// * If it seems expired, the clock may merely be far ahead. Under systemd, this waits until the certificate or the
+///   clock is corrected, because the unit does not restart a node that has ended with [`Exit::Setup`]. Without systemd,
+///   it fails at once.
+/// * Any other error of the first attempt fails at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
     let is_worth_waiting = |date_error| {
         let is_under_systemd = notify::is_wanted();

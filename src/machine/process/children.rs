@@ -7,9 +7,11 @@
 //! `keelfs mount` for its cluster at its path. The program must be named `keelfs…`, or be the same file as this
 //! program.
 //!
-//! A pid may belong to another process by the time it is used. So pid files are written only for users, and never read.
-//! And signals are sent through a pidfd that was opened before the process was checked, so that they cannot reach a
-//! later process with the same pid. A sandbox may have no pidfds; there, signals are sent by pid.
+//! When a process ends, the kernel may give its pid to another process. Two rules keep signals from reaching that one:
+//!
+//! * Pid files are written only for users, and never read.
+//! * [`Daemon::open`] opens a *pidfd*, a descriptor that always refers to the same process, and then checks the command
+//!   line. Signals are sent through this pidfd. Only where there are no pidfds, as in some sandboxes, is the pid used.
 //!
 //! In another mount namespace (a container), the same path may lead to another directory. So data directories are
 //! compared by device and inode. Paths are compared only if the other process is in our mount namespace.
@@ -229,8 +231,7 @@ fn sees_our_mounts(pid: u32) -> bool {
     theirs.is_some() && theirs == fs::read_link("/proc/self/ns/mnt").ok()
 }
 
-/// Whether the name of the process is that of this program, possibly with a suffix. The kernel keeps only 15 bytes of a
-/// name.
+/// Whether the name of the process begins with `keelfs`, as it does for a renamed program such as `keelfs-2`.
 fn is_named_keelfs(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"keelfs"))
 }
@@ -278,7 +279,8 @@ pub struct Detached<'a> {
 }
 
 impl Detached<'_> {
-    /// Start this program again. The child detaches itself from the terminal.
+    /// Starts this program again, with these arguments. If they include `--own-session`, the child detaches itself from
+    /// the terminal.
     pub fn start(&self) -> ExitResult<Child> {
         let what = || "cannot start a keelfs process".to_string();
         let mut command = Command::new(own_program().context(what)?);
@@ -288,7 +290,7 @@ impl Detached<'_> {
         }
         command
             .args(&self.argv)
-            // The child's arguments name its certificate directory, so it must not inherit one from the environment.
+            // The child's arguments say whether it uses a certificate, and which. The environment must not add one.
             .env_remove(KEYS_VARIABLE)
             .current_dir("/")
             .stdin(Stdio::null())

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// The time limit for a program that only prints information. systemd allows itself 25 seconds for an answer.
+/// The time limit for a program that only prints information. It is longer than the 25 seconds for which `systemctl`
+/// itself waits for an answer from systemd.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where programs are searched without the variable `PATH`, which mount(8) does not give to its helpers.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
@@ -50,6 +51,7 @@ pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Opt
         }
         None => {
             child.kill().context(what)?;
+            // Collect the killed child, so that no zombie stays. If even SIGKILL does not end it in time, give up.
             wait(&mut child, KILL_TIMEOUT).context(what)?;
             Err(ExitError::failed(format!("`{line}` has not ended within {} s", limit.as_secs())))
         }

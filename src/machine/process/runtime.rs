@@ -26,8 +26,9 @@ pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> Ex
         builder.worker_threads(1);
     }
 
-    // A task that blocks the shared thread delays all other tasks. `stalls` detects that, and must know the thread.
-    // `block_in_place` hands the tasks to another thread, so the thread is marked each time it wakes up to run tasks.
+    // A task that blocks the shared thread delays all other tasks. `stalls` warns of that, and recognises the shared
+    // thread by a thread-local flag. It is not always the same thread, because `block_in_place` hands the tasks to
+    // another one. So each thread sets its flag when it wakes up to run tasks.
     builder.on_thread_unpark(|| stalls::set_runs_tasks(true));
     complete(&mut builder, async {
         tokio::spawn(stalls::measure());
@@ -45,8 +46,9 @@ fn complete<T>(builder: &mut Builder, future: impl Future<Output = ExitResult<T>
 /// Builds the runtime, and runs the future. This is not generic, so that the runtime's loop is compiled once and not
 /// for each subcommand.
 fn run(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> ExitResult {
-    // A burst of disk reads starts many threads for blocking calls. With tokio's default idle time of 10 s, a few calls
-    // a second would keep all these threads alive.
+    // A burst of disk reads starts many threads for blocking calls. The idle threads then take later calls in turn, and
+    // a thread ends only if it gets no call for the keep-alive time. With tokio's default of 10 s, five calls a second
+    // would keep 50 threads alive.
     let runtime = builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
     let runtime = runtime.context(|| "cannot start the runtime".into())?;
     runtime.block_on(future);

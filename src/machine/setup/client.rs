@@ -40,8 +40,10 @@ pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     remember_nodes(&NodeList(nodes))
 }
 
-/// Write the list of nodes. If the machine is a client already, its lines of fstab get the new list too. These are the
-/// lines that name a node of the former list or of the new one.
+/// Writes the list of nodes to [`NODES`]. If the machine is a client already, its lines of fstab get the new list too.
+///
+/// A line of fstab has no id of its cluster, so this client's lines are recognised by the nodes that they name. A line
+/// may still name former nodes, or may have been changed to the new ones already. So a node of either list counts.
 pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
     if let Some(former) = fstab::nodes_of_client() {
         let former_and_new = NodeList([&former.0[..], &nodes.0[..]].concat());
@@ -84,8 +86,8 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
 
 /// The line with these nodes in its source. `None`: it names exactly these nodes, in whatever order and spelling.
 fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
-    let named = FstabLine::parse(text)?.export().ok()?.nodes.0;
-    if named.len() == nodes.0.len() && nodes.0.iter().all(|node| named.contains(node)) {
+    let nodes_in_line = FstabLine::parse(text)?.export().ok()?.nodes.0;
+    if nodes_in_line.len() == nodes.0.len() && nodes.0.iter().all(|node| nodes_in_line.contains(node)) {
         return None;
     }
 

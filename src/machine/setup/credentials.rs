@@ -12,8 +12,9 @@ use crate::machine::keys::invitation::Invitation;
 use crate::machine::process::children::reload_all;
 use crate::net::Keys;
 
-/// The chosen certificate. A new one stays in memory until [`ChosenKeys::install`]. Before that, setup waits for the
-/// cluster and makes its checks, and an interruption or a failure there must leave the machine unchanged.
+/// The chosen certificate. Setup first uses it to connect to the cluster and to make its checks. If a check fails, or
+/// the user interrupts, the machine must be unchanged. So a new certificate stays in memory until
+/// [`ChosenKeys::install`].
 pub struct ChosenKeys<'a> {
     pub keys: Keys,
     /// Where the certificate comes from. `None`: the machine has it already.
@@ -47,6 +48,7 @@ impl<'a> ChosenKeys<'a> {
             Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) }),
             Err(why) => return Err(why.into()),
         };
+        // Each certificate comes with a copy of its cluster's ledger, which lists the CAs that the cluster trusts.
         if !replace && !own.ledger().shares_authority(&invited.ledger()) {
             return Err(mismatch("another cluster"));
         }

@@ -50,8 +50,10 @@ impl JoinPlan {
             if has_never_started && is_of_wanted_kind {
                 return Ok(JoinPlan::Reserved(node));
             }
-            // The new node cannot take this member's id, so the member must go. A voter is replaced, unless the user
-            // has named another node for replacement. A member without a vote is removed.
+            // The new node cannot take this member's id: a member that has started before may have voted or stored
+            // entries, which an empty disk has forgotten, and a reserved member is of the wrong kind here. So the
+            // member must go. A voter is replaced, unless the user has named another node for replacement. A member
+            // without a vote is removed.
             if entry.voter {
                 replaces = replaces.or(Some(node));
             } else {
@@ -59,13 +61,14 @@ impl JoinPlan {
             }
         }
 
-        // This process listens at the address, and the members try to connect. If they reach this process, any former
-        // node at that address is gone. If another machine has the same host name, the members reach that machine
-        // instead, and the check fails. `RESERVE_FIRST` is only a piece of advice for the error message.
+        // Make sure that the address leads to this machine: this process listens there, and the members try to connect.
+        // If the address belongs to another machine with the same host name, the check fails, and that machine's node
+        // is not replaced by mistake. `RESERVE_FIRST` is only a piece of advice for the error message.
         check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
             let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
             ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
         })?;
+        // A node that the user has named for replacement may have another address, and may still run there.
         if let Some(old) = replaces {
             let reports = remote.reports(&roster).await;
             if reports.iter().any(|report| report.id == old && report.responds()) {

@@ -64,6 +64,7 @@ pub struct Machine {
     pub containers: bool,
     /// The keys of the settings file that the flags change, with their new values.
     changes: Vec<(&'static str, Value)>,
+    /// The setting `listen`, from which [`Machine::address`] derives the default address of the node.
     listen: Option<SocketAddr>,
 }
 
@@ -108,8 +109,11 @@ impl Machine {
             self.mount = Some(mount);
         }
 
-        // `-o` replaces the whole list of options if it names any option that is neither set already nor addable. On a
-        // machine that is set up already, the missing options for containers are addable: they extend the list below.
+        // `-o` has one of three effects:
+        // * It names only options that are set already: nothing changes.
+        // * On a machine that is set up already, it also names missing options for containers. These are *addable*:
+        //   `add_container_options` appends them to the list.
+        // * It names any other option: `-o` replaces the whole list. Only a new machine with an empty list allows that.
         let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
         let is_set_or_addable = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
         let replaces_options = !choices.options.iter().all(is_set_or_addable);
@@ -182,8 +186,8 @@ impl Machine {
         )))
     }
 
-    /// Creates the mount point, and writes the changed settings. Call this only after all checks have passed, because a
-    /// later setup cannot change saved settings by other flags.
+    /// Creates the mount point, and writes the changed settings. Call this only after all checks have passed. A saved
+    /// value is no longer a default, so the user could not correct it by repeating setup with another flag.
     pub fn save(&self) -> ExitResult {
         // If something is mounted there, the directory exists, and a dead mount would fail the attempt to create it.
         if let Some(mount) = &self.mount
@@ -219,6 +223,7 @@ impl Machine {
         chosen.map_or_else(|| self.local().address(), Ok)
     }
 
+    /// These settings, even if not saved yet, in the form in which other subcommands read them from the file.
     fn local(&self) -> Local {
         let settings = Settings {
             data: self.data.clone(),

@@ -46,6 +46,7 @@ pub struct SetupOutcome {
 
 /// Sets this machine up, and waits until its mount is usable.
 pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &Choices) -> ExitResult<SetupOutcome> {
+    // Here and below, large futures are boxed, so that they take no space on the stack.
     if choices.rejoin {
         Box::pin(enroll::rejoin(machine, invitation, choices)).await?;
     } else {
@@ -80,6 +81,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     let is_running_node = node.is_some() && is_running;
     let has_snapshot_schedule =
         if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
+    // A witness marks its data directory only once it runs. Until then, only the invitation shows the kind of the node.
     let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
     Ok(SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule })
 }
@@ -119,7 +121,8 @@ async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<S
 
     let mut own = machine.options.clone();
     own.extend(fstab::lines_of_client().into_iter().map(|line| line.options));
-    // The kernel's table counts too, because a certificate can make the mount read-only.
+    // With a read-only certificate, the mount is read-only even if neither the settings nor fstab say so. Only the
+    // kernel's table of mounts shows that option.
     own.extend(mounted_at(machine.mount.as_ref()?).map(|mount| mount.options));
     let lacking = mount_options::lacking(&own.join(","), &others);
     if lacking.is_empty() {
@@ -180,7 +183,8 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
             && !are_voters_changing
             && let Some(tolerance) = roster.failure_tolerance()
         {
-            // The leader counts each voter that responds. Count only those that also report no fault.
+            // The leader's tolerance counts on every voter that responds, even on one that is full or far behind. Ask
+            // the voters themselves, and count only those that report no such fault.
             let may_fail = remote.readiness(&roster).await.may_fail();
             break FailureTolerance { may_fail, ..tolerance };
         }

@@ -2,8 +2,8 @@
 //! *quadlet* is a file from which Podman generates a service: see podman-systemd.unit(5).
 //!
 //! With Docker, it is enough to start the daemon after the mount. Podman has no daemon, so each service needs that
-//! order itself. `RequiresMountsFor=` in a quadlet does not help on a node, because the node's mount has no unit at
-//! boot.
+//! order itself. The usual way is `RequiresMountsFor=` in the quadlet, which orders the service after the mount's
+//! systemd unit. But a node mounts by itself, without a line in fstab, so at boot systemd knows no such unit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
