@@ -58,8 +58,9 @@ impl Entry {
     }
 }
 
-/// The text of a stored list, with users and groups as numbers. `None`: the list is too short for its version, or has
-/// an unknown tag. This is no complete check: a list is checked when it is stored.
+/// The text of a stored list, with users and groups as numbers. The list is expected to be valid, because the file
+/// system has checked it when it was stored. `None`: the list has fewer than the four bytes of the version, or has a
+/// tag that is not in [`CLASSES`].
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
     for entry in list.get(VERSION.len()..)?.chunks_exact(ENTRY_BYTES) {

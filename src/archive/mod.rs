@@ -20,8 +20,11 @@
 //!
 //! Other programs ignore comments, and stop at the zeros, so neither the start nor the end disturbs them.
 //!
-//! The layout above is [format](FORMAT) 2 of backups. The reader also accepts format 1, in which the end came before
-//! the zeros, and the stored parts of a file with holes were not extended to whole blocks.
+//! Of a file with holes, a backup stores only the ranges with data. It extends each range to whole blocks, because GNU
+//! tar expects each range to begin a new block.
+//!
+//! All this describes [format](FORMAT) 2 of backups. The reader also accepts format 1, in which the end came before the
+//! zeros, and the ranges were not extended.
 //!
 //! What POSIX does not define is stored as GNU tar does: attributes as `SCHILY.xattr.*`, access lists also as
 //! `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory in an increment as `GNU.dumpdir`.

@@ -69,12 +69,12 @@ pub struct Reader {
     input: Box<dyn Read + Send>,
     /// Which backup this is. `None`: another program has written the archive.
     pub start: Option<Start>,
-    /// Set this if the archive is to replace a directory. The reader then refuses an incremental archive of GNU tar,
-    /// which lacks the files that have not changed.
+    /// Set this if the archive is to replace a directory, so that files which the archive lacks are deleted. The reader
+    /// then refuses an incremental archive of GNU tar, which lacks the files that have not changed.
     pub needs_all_files: bool,
     /// [`Reader::open`] reads the first header to look for the start of a backup. If that header is not global, it
     /// belongs to the first member, and waits here.
-    first: Option<Header>,
+    pending_header: Option<Header>,
     /// The checksum of the archive so far.
     hash: Box<Xxh3>,
     members_read: u64,
@@ -99,7 +99,7 @@ impl Reader {
             input: compression::decoded(input)?,
             start: None,
             needs_all_files: false,
-            first: None,
+            pending_header: None,
             hash: Box::default(),
             members_read: 0,
             bytes_read: 0,
@@ -111,7 +111,7 @@ impl Reader {
         let first = reader.read_at_most(BLOCK_BYTES as u64)?;
         let header = intact_header(&first).ok_or_else(|| not_an_archive(&first))?;
         if header.flag() != flag::GLOBAL {
-            return Ok(Reader { first: Some(header), ..reader });
+            return Ok(Reader { pending_header: Some(header), ..reader });
         }
 
         reader.hash.update(&header.0);
@@ -177,9 +177,11 @@ impl Reader {
         }
     }
 
-    /// Whether no member follows this block. Usually the block is then all zeros. But in the first format of backups,
-    /// the global header with the [`End`] came before the zeros. A backup has no other global header after its start,
-    /// so any global header there ends the members too.
+    /// Whether the members end at this block. There are two such blocks:
+    ///
+    /// * A block of zeros, in all archives.
+    /// * In a backup, a global header, because the only one after the start is the backup's [`End`]. It is met here in
+    ///   backups of format 1, which have their end before the zeros.
     fn ends_members(&self, header: &Header) -> bool {
         header.0 == [0; BLOCK_BYTES] || (header.flag() == flag::GLOBAL && self.is_backup())
     }
@@ -191,9 +193,9 @@ impl Reader {
 
     /// Remember those records of a global header that apply to the later members.
     fn keep_globals(&mut self, records: &[u8]) -> Result<()> {
-        // This function is never called for the end of a recognized backup. So an end among these records belongs to a
-        // backup whose start is damaged. Such a backup must not pass for the archive of another program, because its
-        // checksum would then go unchecked.
+        // A backup whose start is damaged looks like the archive of another program, and its checksum would go
+        // unchecked. Only its end gives it away. The end of a recognized backup goes to `verify_checksum`, never to
+        // this function, so an end among these records proves such damage.
         if comment::<End>(records, END)?.is_some() {
             return Err(DAMAGED.into());
         }
@@ -213,8 +215,8 @@ impl Reader {
         let Some(kind) = headers.kind_unless_file(self.is_increment())? else {
             return self.read_file(headers, stored_bytes);
         };
-        // An increment of keelfs has the same lists of names as one of GNU tar. But it is restored on top of the
-        // earlier backups, which have the files that it lacks.
+        // Only archives of other programs are checked. An increment of keelfs lacks the unchanged files too, but it is
+        // restored on top of the earlier backups, which have these files.
         if self.needs_all_files && !self.is_backup() {
             self.refuse_gnu_increment(headers, &mut stored_bytes)?;
         }
@@ -334,8 +336,8 @@ impl Reader {
     fn read_map_before_data(&mut self, stored_bytes: &mut u64) -> Result<Vec<u64>> {
         let mut numbers = Vec::new();
         let mut line = Vec::new();
-        // At first only the count is wanted, which then tells how many numbers follow. A line as long as a block is no
-        // number, and ends the loop with an error.
+        // `wanted` is how many numbers the map has. It is 1 until the first number, the count of the parts, is read.
+        // The limit on the line's length keeps a damaged map without newlines from filling the memory.
         let mut wanted = 1;
         while numbers.len() < wanted && line.len() < BLOCK_BYTES {
             *stored_bytes = stored_bytes.checked_sub(BLOCK_BYTES as u64).ok_or(DAMAGED)?;
@@ -391,7 +393,8 @@ impl Reader {
     fn verify_checksum(&mut self, header: &Header) -> Result<()> {
         let expected = End { members: self.members_read, checksum: format!("{:032x}", self.hash.digest128()) };
         // The archive's checksum does not cover this header, so only the header's own checksum field can reveal damage
-        // here. `is_intact` accepts several spellings of that field, so compare with the writer's spelling instead.
+        // here. `is_intact` would miss a damaged byte in that field if the number stays the same, as when the final
+        // space becomes a NUL. So fill in the field again as the writer does (`sealed`), and compare all bytes.
         let is_as_written = Header(header.0).sealed() == header.0;
         if !is_as_written || header.flag() != flag::GLOBAL {
             return Err(DAMAGED.into());
@@ -405,7 +408,8 @@ impl Reader {
     /// The error for a block that is not zero, after the archive should have ended.
     ///
     /// Usually another archive begins there. But if the start of a backup is damaged, the backup is read as the archive
-    /// of another program, and this block is its end. Reading the block as a global header fails in that case.
+    /// of another program, and this block is the header of its end. [`Reader::read_globals`] tells the two cases apart,
+    /// because it fails if it finds the end of a backup.
     fn trailing_error(&mut self, block: &[u8]) -> ReadError {
         let global = intact_header(block).filter(|header| header.flag() == flag::GLOBAL);
         let Some(header) = global else { return TRAILING.into() };
@@ -435,8 +439,8 @@ impl Reader {
 
     /// Read the block in which the next header is expected.
     fn read_header(&mut self) -> Result<Header> {
-        if let Some(first) = self.first.take() {
-            return Ok(first);
+        if let Some(header) = self.pending_header.take() {
+            return Ok(header);
         }
         let before = self.bytes_read;
         match self.read_block() {
@@ -447,7 +451,8 @@ impl Reader {
         }
     }
 
-    /// Read one block, without adding it to the checksum. The checksum of a backup excludes the header of its end.
+    /// Read one block, without adding it to the checksum. Only the caller can tell whether the block is the header of a
+    /// backup's end, which the checksum excludes.
     fn read_block(&mut self) -> Result<Header> {
         Ok(Header(self.read_at_most(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
     }

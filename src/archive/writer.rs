@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::Xxh3;
 /// The longest comment with the exact ranges of a file's data, in bytes. bsdtar refuses extended headers above 1 MiB.
 const PIECES_BYTES_MAX: usize = 768 << 10;
 
-/// Writes one archive. Call [`Writer::member`] for each name. After a regular file, [write](Writer::write) its
-/// [blocks](Content::blocks), and call [`Writer::pad`].
+/// Writes one archive. Call [`Writer::member`] for each name. After a regular file, [write](Writer::write) the bytes of
+/// the ranges that [`Content::blocks`] returns, and call [`Writer::pad`].
 pub struct Writer<'a> {
     out: &'a mut (dyn Write + Send),
     /// The checksum of the archive so far.
@@ -157,7 +157,8 @@ impl Encoded {
     /// this `key`, or in a separate header with the type `gnu_flag`.
     fn set_text(&mut self, field: Field, key: &str, gnu_flag: u8, text: &[u8]) {
         if text.len() > field.len() {
-            // Readers convert a record from UTF-8 to their locale, and fail if they cannot. So only ASCII goes there.
+            // Tar programs convert a record from UTF-8 to their locale, and fail if they cannot. Only ASCII is safe
+            // from that failure. Any other text goes into GNU's separate header, whose bytes are not converted.
             if text.is_ascii() {
                 self.add(key, text);
             } else {
@@ -170,6 +171,8 @@ impl Encoded {
     /// Store the size and the holes of a file. For a file with holes, this may replace `name`, the path that goes into
     /// the member's header.
     fn set_content(&mut self, content: &Content, name: &mut Vec<u8>) {
+        // Only the ranges with data are stored. GNU tar expects each to begin a new block, so `blocks` extends them to
+        // whole blocks. If they still omit some of the file, the member gets GNU's sparse format 1.0.
         let stored_ranges = content.blocks();
         let stored_bytes: u64 = stored_ranges.iter().map(|range| range.length).sum();
         if stored_bytes < content.size {
@@ -177,8 +180,8 @@ impl Encoded {
             self.add("GNU.sparse.major", "1");
             self.add("GNU.sparse.minor", "0");
             // A program that does not know this sparse format extracts the map and the data as one file. That garbled
-            // file should not get the real name, so the header has a placeholder, and a record has the real name. This
-            // works only for ASCII, as in `set_text`.
+            // file should not get the real name, so the header has a placeholder, and a record has the real name. But
+            // only ASCII may go into that record (see `set_text`), so any other name stays in the header.
             if name.is_ascii() {
                 let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
                 self.add("GNU.sparse.name", real_name);
@@ -186,9 +189,9 @@ impl Encoded {
             self.add("GNU.sparse.realsize", content.size.to_string());
         }
 
-        // The stored ranges are extended to whole blocks, so they may include zeros from holes. A comment then lists
-        // the exact ranges of the data, so that keelfs can restore the same holes. If the comment would be too long, it
-        // is left out, and these zeros are restored as data.
+        // The stored ranges may include zeros from holes: data at the bytes 600..700 is stored as 512..1024. A comment
+        // then lists the exact ranges of the data, so that keelfs can restore the same holes. If the comment would be
+        // too long, it is left out, and these zeros are restored as data.
         if let Some(exact_ranges) = content.segments.as_ref().filter(|exact| **exact != stored_ranges) {
             let pairs: Vec<_> = exact_ranges.iter().map(|range| format!("{},{}", range.offset, range.length)).collect();
             let comment = format!("{PIECES}{}", pairs.join(","));
@@ -205,7 +208,8 @@ impl Encoded {
         self.header.set_number(header::MTIME, member.mtime.seconds.try_into().unwrap_or(0));
         self.set_number_or_record(header::UID, "uid", member.uid.into());
         self.set_number_or_record(header::GID, "gid", member.gid.into());
-        // Even a hard link gets these records, because some programs apply the times of a link to its file again.
+        // A hard link shares the times of its file, but gets these records too: some programs apply the times of the
+        // link's member to the file again, and would otherwise replace the exact times.
         self.add("mtime", record::time(member.mtime));
         self.add("atime", record::time(member.atime));
 
@@ -237,14 +241,14 @@ fn type_flag(kind: &MemberKind) -> u8 {
     }
 }
 
-/// The map of GNU's sparse format 1.0. Each line has a decimal number: first the count of the segments, and then the
-/// offset and the length of each. If the file ends with a hole, an empty segment marks its end.
-fn encode_map(segments: &[Segment], size: u64) -> Vec<u8> {
-    let ends_with_data = segments.last().is_some_and(|last| last.end() == size);
+/// The map of GNU's sparse format 1.0. Each line has a decimal number: first the count of the stored ranges, and then
+/// the offset and the length of each. If the file ends with a hole, an empty range marks its end.
+fn encode_map(ranges: &[Segment], size: u64) -> Vec<u8> {
+    let ends_with_data = ranges.last().is_some_and(|last| last.end() == size);
     let end_mark: &[Segment] = if ends_with_data { &[] } else { &[Segment { offset: size, length: 0 }] };
-    let mut map = format!("{}\n", segments.len() + end_mark.len()).into_bytes();
-    for segment in segments.iter().chain(end_mark) {
-        map.extend(format!("{}\n{}\n", segment.offset, segment.length).bytes());
+    let mut map = format!("{}\n", ranges.len() + end_mark.len()).into_bytes();
+    for range in ranges.iter().chain(end_mark) {
+        map.extend(format!("{}\n{}\n", range.offset, range.length).bytes());
     }
     map.resize(map.len().next_multiple_of(BLOCK_BYTES), 0);
     map
