@@ -1,9 +1,14 @@
 //! The four requests of the cs733 protocol, as calls of the library's client.
 //!
-//! `write`, `cas` and `delete` are one command each. The response to `read` has a version, the seconds until the file
-//! expires, and the bytes, which must all belong together. They take three queries, in this order: the inode with its
-//! version, the seconds, and the bytes with their version. Versions only increase. So if the first and the last query
-//! return the same version, the file was not written in between. Otherwise all three are repeated until the deadline.
+//! `write`, `cas` and `delete` are one command each. A `read` takes three queries, in this order:
+//!
+//! 1. The file's inode, with its version.
+//! 2. The seconds until the file expires.
+//! 3. The first chunk of the bytes, with their version.
+//!
+//! If another client writes the file between these queries, the response could pair the old expiry with the new bytes.
+//! But each write raises the version, so the queries 1 and 3 then return different versions. In that case all three are
+//! repeated, until the timeout of the library's client has passed.
 
 use super::budget::{Budget, Permit};
 use super::responses::Response;
@@ -41,8 +46,9 @@ pub async fn write(
     content: Bytes,
 ) -> Response {
     let mut options = WriteOptions::new();
-    // In the protocol, an expiry of 0 is the same as none. The library's `ttl` of zero would do more: it also removes
-    // the default expiry that a new file gets from its directory.
+    // In the protocol, an expiry of 0 is the same as an absent one: an existing file loses its expiry, but a new file
+    // still gets the `default-ttl` of its directory. The library does just that if no `ttl` is set. A `ttl` of zero
+    // would override the directory's default too, so 0 is not passed on.
     if let Some(ns @ 1..) = expiry_ns {
         options = options.ttl(Duration::from_nanos(ns));
     }
@@ -52,8 +58,8 @@ pub async fn write(
 
     match client.write_small(&path(&name), content, options).await.map_err(Response::from) {
         Ok(file) => Response::Written { version: LogIndex(file.version()) },
-        // A plain `write` creates a missing file. So here the name belongs to something that is not a regular file,
-        // such as a directory, and "file not found" would be misleading.
+        // `Response::from` says "file not found" also if the name is no regular file, but a directory for example. A
+        // write without a version creates a missing file, so only that cause remains, and "not found" would mislead.
         Err(Response::FileNotFound) if version.is_none() => Response::Internal,
         Err(response) => response,
     }
@@ -72,8 +78,8 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
         if file.kind != FileKind::File {
             return Err(Error::new(ErrorKind::WrongKind, "not a regular file"));
         }
-        match contents_of(client, budget, &path, &file).await {
-            Ok(contents) if contents.reader.version() == file.version.0 => return Ok(contents),
+        match begin_download(client, budget, &path, &file).await {
+            Ok(download) if download.reader.version() == file.version.0 => return Ok(download),
             // In the next two cases, the file was changed, replaced or removed in the meantime: try again.
             Ok(_other_version) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Changed) => {}
@@ -84,7 +90,7 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
 }
 
 /// Read the expiry of a file that was found, wait until the budget has room for one chunk, and read the first chunk.
-async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
+async fn begin_download(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;
     let permit = budget.take(length).await;
