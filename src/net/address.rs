@@ -113,9 +113,9 @@ impl NodeAddress {
 
     /// The local address at which the node with this address listens.
     ///
-    /// A node with a name (other than `localhost`) listens on all addresses of its machine, for two reasons. The
-    /// machine may resolve its own name to another address than the other machines do (127.0.1.1 on Debian), and the
-    /// machine's address may change.
+    /// A node with a name (other than `localhost`) listens at 0.0.0.0, which stands for all IPv4 addresses of its
+    /// machine. There are two reasons: the machine may resolve its own name to another address than the other machines
+    /// do (127.0.1.1 on Debian), and the machine's address may change.
     pub fn to_listen(&self) -> SocketAddr {
         match self {
             NodeAddress::At(address) => *address,
@@ -124,7 +124,8 @@ impl NodeAddress {
         }
     }
 
-    /// Whether the node with this address must listen on IPv6 addresses too. `has_keys`: the node has a certificate.
+    /// Whether a node that [listens](Self::to_listen) at 0.0.0.0 must listen on all IPv6 addresses too. `has_keys`: the
+    /// node has a certificate.
     ///
     /// Other machines may resolve the node's name only to an IPv6 address, so a node with a name normally listens there
     /// too. But IPv6 addresses are often public, and a node without a certificate accepts any caller. So such a node
@@ -163,7 +164,8 @@ impl NodeAddress {
         };
         let failed = |why: String| LookupError { host: host.clone(), why };
         let found = (host.as_str(), port).to_socket_addrs().map_err(|e| failed(reason(&e)))?;
-        // Prefer IPv4 (`false` sorts first): `localhost` has an address of each kind, and a node listens on 127.0.0.1.
+        // Prefer IPv4 (`false` sorts first). A name may have an address of each kind, while its node listens only on
+        // IPv4. For example, the node `localhost` listens at 127.0.0.1, and not at ::1.
         found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| failed("no address found".into()))
     }
 
@@ -270,7 +272,7 @@ impl FromStr for NodeList {
     fn from_str(text: &str) -> Result<NodeList, String> {
         let mut parts: Vec<&str> =
             text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()).collect();
-        // An empty list fails with the error of an empty address.
+        // A list must name a node. Parsing an empty address gives the fitting error, "the host is missing".
         if parts.is_empty() {
             parts.push("");
         }

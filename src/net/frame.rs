@@ -56,8 +56,7 @@ const COPIED_BYTES_MAX: usize = 16 << 10;
 /// When that buffer has this many bytes, it is written without waiting for the end of the batch.
 const BUFFER_FULL_BYTES: usize = 256 << 10;
 
-/// The messages for an end that speaks another protocol. The error for TLS has the kind `Unsupported`, by which the
-/// server's handshake recognises it.
+// The error texts for an end that speaks another protocol.
 const SPEAKS_TLS: &str = "the other end speaks TLS, but this one has no certificate: give it one (--tls DIR)";
 const SPEAKS_CS733: &str = "this is a port of the cs733 protocol: use the address of the node itself";
 
@@ -102,20 +101,20 @@ impl Frame {
         head
     }
 
-    /// Append the prelude and the header to `head`, which may already hold other frames.
-    fn append_head(&self, head: &mut BytesMut) {
+    /// Append the prelude and the header to `buffer`, which may already hold other frames.
+    fn append_head(&self, buffer: &mut BytesMut) {
         let Message { kind, header, body } = &self.message;
-        let start = head.len();
-        head.put_slice(&MAGIC);
-        head.put_u8(PROTOCOL);
-        head.put_u8(*kind);
-        head.put_u32_le(self.direction as u32);
-        head.put_u64_le(self.call);
-        head.put_u32_le(header.len() as u32);
-        head.put_u32_le(body.len() as u32);
-        head.put_u32_le(head_checksum(&head[start..], header));
-        head.put_u32_le(crc32c::crc32c(body));
-        head.put_slice(header);
+        let start = buffer.len();
+        buffer.put_slice(&MAGIC);
+        buffer.put_u8(PROTOCOL);
+        buffer.put_u8(*kind);
+        buffer.put_u32_le(self.direction as u32);
+        buffer.put_u64_le(self.call);
+        buffer.put_u32_le(header.len() as u32);
+        buffer.put_u32_le(body.len() as u32);
+        buffer.put_u32_le(head_checksum(&buffer[start..], header));
+        buffer.put_u32_le(crc32c::crc32c(body));
+        buffer.put_slice(header);
     }
 }
 
@@ -157,6 +156,7 @@ fn check_magic(bytes: &[u8]) -> Result<()> {
     if begins_with(MAGIC) || bytes.len() == 1 {
         Ok(())
     } else if begins_with(MAGIC_OF_TLS) {
+        // The server's handshake recognises this case by the error's kind, and then responds with a plain refusal.
         Err(Error::new(ErrorKind::Unsupported, SPEAKS_TLS))
     } else if begins_with(MAGIC_OF_CS733) {
         Err(invalid(SPEAKS_CS733.into()))
@@ -196,7 +196,7 @@ impl Prelude {
         self.header_bytes + self.body_bytes
     }
 
-    /// An error if the frame exceeds these limits, which are lower than those of all frames.
+    /// Apply stricter limits than `parse` has: an error if the frame's header or body exceeds them.
     pub(super) fn within(self, header_bytes_max: usize, body_bytes_max: usize) -> Result<Prelude> {
         bounded("header", self.header_bytes, header_bytes_max)?;
         bounded("body", self.body_bytes, body_bytes_max)?;
@@ -253,9 +253,10 @@ async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize) -> Resul
 /// Whether the other end must read at the minimum rate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteDeadline {
-    /// For requests, because a server may stop reading until it has space for them.
+    /// For requests. A healthy server may stop reading until it has space for them, so a slow write is no fault.
     None,
-    /// For responses, because they use memory that all callers share until their caller has read them.
+    /// For responses. An unwritten response occupies the server's memory, which all callers share. Without a deadline,
+    /// a caller that stops reading could hold that memory forever.
     MinimumRate,
 }
 

@@ -12,8 +12,9 @@ use std::net::SocketAddr;
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why the server sends no regular response.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// A [`Rejection`](super::Rejection) of the node that gets this message. A server rejects a caller in the response to a
-/// hello or to a later request. A caller rejects a server with a request at the end of the handshake.
+/// A [`Rejection`](super::Rejection) of the node that gets this message. A refusal concerns only one message, but a
+/// rejection says that the node may never take part in the cluster, for example because it was removed. A server sends
+/// it as the response to a hello or to a later request. A caller sends it as a request at the end of the handshake.
 pub(super) const KIND_REJECTED: u8 = 253;
 /// A request or a response with which machines exchange the ledger of certificates (see [`gossip`](super::gossip)).
 pub(super) const KIND_LEDGER: u8 = 252;
@@ -39,7 +40,7 @@ impl Message {
 /// What a link is for. A node keeps one link of each purpose to each other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Purpose {
-    /// Votes, heartbeats (which also confirm reads) and leadership transfers.
+    /// Votes, leadership transfers, and heartbeats. Heartbeats also confirm before a read that the leader still leads.
     Control,
     /// Log entries and the commit index.
     Append,
@@ -83,8 +84,9 @@ pub enum NetError {
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
 
-/// How the reason of a refused handshake begins if the caller's cluster was replaced. The caller recognises the case by
-/// these words. The response cannot get a field for it, because earlier releases must still decode that response.
+/// After `keelfs recover` has replaced a cluster, the new cluster's nodes accept no caller from the old one. The reason
+/// that they give begins with these words, by which the caller recognises the case. A field in the handshake's response
+/// cannot be added for that, because earlier releases must still decode the response.
 pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {

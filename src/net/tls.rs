@@ -37,8 +37,8 @@ pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(
     let (_, session) = stream.get_ref();
     match keys.peer_certificate(session.peer_certificates()) {
         Some(certificate) if !certificate.is_revoked() => Ok((into_wire(stream), certificate)),
-        // TLS has verified that the certificate has `name`, and so the role of a node. Only a revocation remains as the
-        // reason. "This node" in the message is the server.
+        // `None` would mean that the certificate names no role, but TLS has verified that it has a node's `name`. So
+        // the certificate was revoked. "This node" in the message is the server.
         _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
@@ -56,9 +56,9 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
     match TlsAcceptor::from(keys.server_config()).accept(plain).into_fallible().await {
         Ok(stream) => {
             let (_, session) = stream.get_ref();
+            // TLS has checked the signature and the dates. Two checks remain, because TLS knows no revocations, and
+            // checks no name in a caller's certificate. `None` means that the certificate names no role.
             match keys.peer_certificate(session.peer_certificates()) {
-                // TLS has checked the signature and the dates. It knows no revocations, and checks no name in a
-                // caller's certificate, so the role may be missing.
                 Some(certificate) if certificate.is_revoked() => {
                     Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await)
                 }
@@ -114,8 +114,8 @@ fn into_wire(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wi
 pub(super) fn described(error: Error) -> Error {
     let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) else { return error };
     match DateError::of(why) {
-        // A wrong clock may be corrected soon. The error keeps its type, so that the caller can tell that waiting may
-        // help.
+        // A certificate that has expired or is not valid yet may only seem so by a wrong clock, which may be corrected
+        // soon. The `DateError` stays inside the error, so that code further up can tell that waiting may help.
         Some(date_error) => Error::new(ErrorKind::PermissionDenied, date_error),
         None => refused(describe(why)),
     }

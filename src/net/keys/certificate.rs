@@ -46,7 +46,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// What a scoped certificate allows its client to use.
+/// The scope of a scoped certificate: what its client may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The client sees this directory as the whole tree. Begins with `/`.
@@ -88,8 +88,9 @@ fn begins_with_two_hex_digits(text: &str) -> bool {
     text.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The serial number of a certificate, as the bytes that the certificate contains. In the certificates that keelfs
-/// makes, it is a hash of the certificate's key. So two of them have different numbers even if their CAs differ.
+/// The serial number of a certificate, as the bytes that the certificate contains. In general, such a number is unique
+/// only among the certificates of one CA. But in the certificates that keelfs makes, it is a hash of the certificate's
+/// key, so it is unique across CAs too.
 pub type Serial = Vec<u8>;
 
 /// The holder of a certificate.
@@ -118,8 +119,10 @@ impl Subject {
         Some(Subject { role, limit: None, serial })
     }
 
-    /// A number that identifies the certificate: the last 8 bytes of its serial number, read as little-endian.
+    /// A short form of the serial number, by which a server tells the certificates of its callers apart: the last 8
+    /// bytes, read as little-endian.
     pub(crate) fn id(&self) -> u64 {
+        // In little-endian order, the last byte is the highest.
         let highest_byte_first = self.serial.iter().rev().take(8);
         highest_byte_first.fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }

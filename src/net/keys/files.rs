@@ -216,8 +216,8 @@ fn write_durably(path: &Path, new: &NewFile) -> std::io::Result<()> {
     durable::sync_name(path)
 }
 
-/// Write a file that holds no secret, such as `revoked.pem`, in place of an older one if there is one. On an error, the
-/// file has the old content or the new one.
+/// Write a file that holds no secret, such as `revoked.pem`, in place of an older one if there is one. Even after an
+/// error, the file is never half written: it has the old content or the new one.
 pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
     let mode_before_umask = 0o666;
     durable::replace(path, text.as_bytes(), mode_before_umask).map_err(|why| failed("write", path, &why))

@@ -1,8 +1,8 @@
 //! The CAs that a process trusts, and the checks of a certificate against them.
 //!
 //! TLS checks the certificate of the other end during a handshake. The same checks are needed at other times too: when
-//! a process loads its own certificate, when the ledger gets an invitation, and while a connection lasts. Revocations
-//! are not checked here, but in the ledger.
+//! a process loads its own certificate, while a connection lasts, and before the certificate of an invited machine is
+//! added to the *ledger*, the cluster's record of certificates. Revocations are not checked here, but in the ledger.
 
 use super::files::{AUTHORITY, KeysError, Result, certificates};
 use crate::tls_error::describe;
@@ -55,8 +55,8 @@ impl Trust {
         Ok(Arc::new(Trust { text: text.into(), authorities, roots, verifier }))
     }
 
-    /// Check a *chain*, as a handshake would at this time. A chain is a certificate, followed by those of its issuers
-    /// if there are any. So `chain` must not be empty.
+    /// Check a certificate, as a handshake would at `time`. `chain` must begin with that certificate. The certificates
+    /// of its issuers may follow.
     pub(super) fn verify(&self, chain: &[CertificateDer], time: SystemTime) -> Result<()> {
         let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default());
         let verified = self.verifier.verify_client_cert(&chain[0], &chain[1..], time);
