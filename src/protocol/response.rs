@@ -27,7 +27,9 @@ use std::net::SocketAddr;
 /// value means. `NotLeader`, `Unknown` and `Failed` are the encodings of a [`TryError`], the error of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
+    /// The result of a command that a node has forwarded to the leader.
     Outcome(Outcome),
+    /// The result of a command that a client has sent to a node.
     Submitted(Submitted),
     /// The node does not lead. `leader` is the leader with its address, if the node knows them.
     NotLeader {
@@ -88,12 +90,8 @@ pub enum Submitted {
 }
 
 impl Response {
-    /// Encode this response. If it has a compatible form, that form is sent, and the body of the form replaces `body`.
-    ///
-    /// If the response cannot be encoded, the message tells the client that its request is refused, and why.
-    ///
-    /// If the encoded response is too large for a header, the client gets `Failure::Damaged`, because clients do not
-    /// retry after that failure. A retry would be useless: the response would be too large at every node.
+    /// The message for this response. `body` has the further bytes: file data, or in the response to a command, the
+    /// node's cluster [time](Self::time). A compatible form needs the body for itself, so `body` is then not sent.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
             Some((older, body_of_form)) => older.encode(body_of_form),
@@ -101,6 +99,11 @@ impl Response {
         }
     }
 
+    /// The message with exactly this response as its header. If that is impossible, the message reports why:
+    ///
+    /// * If the response cannot be encoded, the client's request is refused.
+    /// * If it is too large for a header, the client gets `Failure::Damaged`, because clients do not retry after that
+    ///   failure. A retry would be useless: the response would be too large at every node.
     fn encode(&self, body: Bytes) -> Message {
         match codec::encode("response", self) {
             Ok(header) if header.len() > FRAME_HEADER_BYTES_MAX => {
@@ -151,8 +154,9 @@ impl From<TryError> for Response {
     fn from(error: TryError) -> Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
-            // A late command carried a cluster time that was too old. No response says that, but clients of all
-            // releases retry after `NotLeader`. The retry carries the newer time from the body of this response.
+            // The leader refuses a command as late if the cluster time that the command carries is too old. `Response`
+            // has no variant for that, but clients of all releases retry after `NotLeader`. The node puts its own
+            // cluster time into the body of the message (see `time`), and the retry carries that newer time.
             TryError::Late => Response::NotLeader { leader: None },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
             TryError::Unavailable(cause) => {
@@ -160,8 +164,8 @@ impl From<TryError> for Response {
                 Response::Failed(Failure::NoMajority)
             }
             TryError::Borrowed => Response::Failed(Failure::Borrowed),
-            // No response stands for `Unsupported`, which a sender concludes when its whole message is refused.
-            // `Unknown` is always safe to send, because it promises nothing.
+            // `Unsupported` has no variant, because no node reports it: the sender of a request infers it when an
+            // earlier release cannot decode the request. `Unknown` is a safe substitute, because it promises nothing.
             TryError::Unknown | TryError::Unsupported => Response::Unknown,
             TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),
             TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),

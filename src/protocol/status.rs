@@ -15,13 +15,13 @@ pub struct NodeStatus {
     pub pid: u32,
     /// The release of keelfs that the node runs.
     pub version: String,
-    /// How often a node has started with this data directory.
+    /// How often this node has started. Its data directory keeps the count.
     pub incarnation: u64,
     /// A random number that identifies the current start of the node.
     pub run: u64,
-    /// The node holds the log up to this index: the entries up to it are committed, and durable on the node's disk.
+    /// The index of the last entry that the node has both applied and made durable on its disk.
     pub holds: u64,
-    /// The mount points that belong to this node.
+    /// The mount points that the node was started with, as by `keelfs serve --mount`.
     pub mounts: Vec<String>,
     /// The address of the cs733 protocol, if the node serves it.
     pub cs733: Option<SocketAddr>,
@@ -48,8 +48,8 @@ pub struct ReplicaStatus {
     pub log_bytes: u64,
     pub compared: Comparison,
     pub scrub: ScrubStatus,
-    /// The bytes that can still be written to this node's disk, without the space that the node reserves for a full
-    /// disk.
+    /// The bytes that can still be written to this node's disk. The reserve that the node sets aside for a full disk
+    /// does not count as free.
     pub free_bytes: u64,
     /// The disk is full: this node accepts no command that makes the tree grow.
     pub storage_full: bool,
@@ -74,7 +74,8 @@ pub struct ScrubStatus {
     pub running: bool,
     /// The passes that were completed since this process started.
     pub passes: u64,
-    /// Clients can request passes, which get consecutive numbers. This is the number of the last one that is done.
+    /// A client can *demand* a pass, and gets a number for its demand. These numbers are consecutive. This is the
+    /// number of the last demand whose pass has ended.
     pub demand_done: u64,
     /// How many records of the log, and how many bytes, the pass has read.
     pub records: u64,

@@ -13,9 +13,13 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
 /// The leader's refusal of a command whose body is missing.
 ///
-/// The leader refuses a command as *late* if the command was sent too long ago, but keeps its body for a while. So the
-/// client repeats the command without the body. If the leader no longer has the body, it responds with this refusal, in
-/// all releases. No program sees the refusal, because the client then sends the command with its body again.
+/// The leader refuses a try as *late* if it was sent too long ago, and the client then tries again. But on a slow link,
+/// a large body can take so long to send that every try would be late. To avoid that:
+///
+/// 1. The leader keeps the body of a late try for a while.
+/// 2. The client repeats the command without the body.
+/// 3. If the leader has dropped the body by then, it responds with this refusal, in all releases.
+/// 4. The client sends the command with its body again, so no program sees the refusal.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
 
 /// The result of a submitted command.
@@ -46,14 +50,16 @@ impl Executed {
     }
 }
 
+/// The translation of a command's result. A client sends the pair `(Submit, Option<ClusterTime>)`, whose implementation
+/// below reuses this translation, and adds what the client must know for its retries.
 impl Call for Submit {
     type Response = Executed;
 
     fn from_response(response: Response) -> Result<Executed, TryError> {
         match response {
             Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
-            // The response does not say why the command was not proposed. `NotLeader` is used whatever the cause was,
-            // because that error makes the client try again, and does not make it leave the node at once.
+            // The response does not say why the command was not proposed. `NotLeader` is used whatever the cause was:
+            // after that error the client tries the same node again, whereas `NoMajority` would make it leave the node.
             Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
             Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
             Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
@@ -69,7 +75,8 @@ impl Call for Submit {
             }
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
             Err(TryError::Borrowed) => Submitted::Borrowed,
-            // `Submitted` has no variants for the last three errors. `Unknown` is safe, because it promises nothing.
+            // `Submitted` has no variants for `Unreadable`, `Unsupported` and `Denied`. `Unknown` is a safe substitute,
+            // because it promises nothing.
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
                 Submitted::Unknown
             }
@@ -77,8 +84,8 @@ impl Call for Submit {
     }
 }
 
-/// If the client knows a cluster time (`heard`), its [`Submit`] becomes a [`TimelySubmit`], which carries that time.
-/// From the time, the leader can tell whether the command is late.
+/// `heard` is the newest cluster time that the client has heard from a node. If there is one, the [`Submit`] becomes a
+/// [`TimelySubmit`], which carries that time. The leader refuses the command as late if the time is too old.
 impl From<(Submit, Option<ClusterTime>)> for Request {
     fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
         match heard {
@@ -94,6 +101,7 @@ impl Call for (Submit, Option<ClusterTime>) {
     const IS_COMMAND: bool = true;
 
     fn may_lack_body(executed: &Executed) -> bool {
+        // `BODY_DROPPED` is the general refusal `Invalid`, so it may also mean that the command itself is invalid.
         executed.outcome == Err(BODY_DROPPED)
     }
 
