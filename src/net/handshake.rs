@@ -1,8 +1,11 @@
 //! The handshake: before the first message, both ends identify themselves and check each other.
 //!
-//! An address does not prove who listens there: the port may belong to another cluster by now, or to a node that has
-//! lost its disk. So the caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds
-//! with one of these:
+//! An address does not prove who listens there: the port may belong to another cluster by now. Nor is a node id enough:
+//! a node that has lost its disk has forgotten its votes, and must not vote again. So a node also describes its
+//! [`Start`]: which data directory it runs on, and how often that directory was started. The other node passes the
+//! start to its [`AdmissionCheck`], which decides whether the node may take part in the cluster.
+//!
+//! The caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds with one of these:
 //!
 //! * A [`Welcome`] with its own identity, which the caller checks in turn.
 //! * A *refusal* with a reason, such as a wrong cluster id. The caller may try again.
@@ -35,7 +38,7 @@ pub(super) struct Hello {
     pub cluster: Uuid,
     /// `None`: the caller is a client.
     pub node: Option<NodeId>,
-    /// Which start of which data directory is calling. The admission check decides by this.
+    /// The caller's start, for the server's admission check. All zeros for a client.
     pub start: Start,
     pub purpose: Purpose,
     /// The node that the caller wants to reach; `None`: any.
@@ -78,8 +81,8 @@ pub(super) async fn connect(
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
     if let Err(rejection) = admit_server(&welcome, admission) {
-        // Tell the server that it is rejected. A node usually learns of its rejection when it calls another node. But
-        // a node that believes that it is the leader might call no other node, and would then never learn of it.
+        // Tell the server that it is rejected. A node usually learns of its rejection from the response to its own
+        // hello, but the server may never send a hello, for example while it believes that it is the leader.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }
@@ -106,7 +109,7 @@ fn admit_server(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> st
     }
 }
 
-/// Tell the admission check of this process, if it has one, that a peer has rejected this process.
+/// A peer has rejected this process: report that to [`AdmissionCheck::expelled`]. A client has no admission check.
 pub(super) fn notify(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
     if let Some(admission) = admission {
         admission.expelled(rejection);
@@ -184,10 +187,10 @@ fn check_hello(
     proven_role: Option<Role>,
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> std::result::Result<(), Denial> {
-    let refused = |why: String| Err(Denial::Refused(why));
+    let refuse = |why: String| Err(Denial::Refused(why));
 
-    // If `keelfs recover` has replaced the caller's cluster with this one, a calling node may never take part again. A
-    // client only gets the reason. A caller with a client's certificate is a client, whatever its hello claims.
+    // If `keelfs recover` has replaced the caller's cluster with this one, a calling node is rejected, and a client is
+    // refused with the same reason. The caller counts as a node only if its certificate does not contradict its hello.
     if lineage::supersedes(own.cluster, hello.cluster) {
         let rejection = Rejection::superseded(hello.cluster, own.cluster);
         let is_node = hello.node.is_some() && proven_role != Some(Role::Client);
@@ -199,24 +202,24 @@ fn check_hello(
     if hello.cluster != own.cluster && !is_client_of_any_cluster {
         let ours = own.cluster;
         let theirs = hello.cluster;
-        return refused(format!("cluster id mismatch: this node belongs to {ours}, the caller to {theirs}"));
+        return refuse(format!("cluster id mismatch: this node belongs to {ours}, the caller to {theirs}"));
     }
     if hello.expected.is_some() && hello.expected != own.node {
-        return refused(format!("this is {}, but the caller expects {}", name(own.node), name(hello.expected)));
+        return refuse(format!("this is {}, but the caller expects {}", name(own.node), name(hello.expected)));
     }
 
     // A client needs no admission, but a node does.
     let Some(node) = hello.node else {
         return match hello.purpose {
             Purpose::Client => Ok(()),
-            other => refused(format!("a client may not open a link for {other:?} messages")),
+            other => refuse(format!("a client may not open a link for {other:?} messages")),
         };
     };
     if proven_role == Some(Role::Client) {
-        return refused(format!("the caller claims to be node {node}, but its certificate is that of a client"));
+        return refuse(format!("the caller claims to be node {node}, but its certificate is that of a client"));
     }
     if hello.node == own.node {
-        return refused(format!("the caller claims to be node {node}, which is this node"));
+        return refuse(format!("the caller claims to be node {node}, which is this node"));
     }
     admit(node, &hello.start).map_err(Denial::Rejected)
 }

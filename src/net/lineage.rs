@@ -58,15 +58,17 @@ pub fn successor(cluster: Uuid, entry: u64) -> Uuid {
 
 /// Whether `cluster` was recovered from `other`, directly or not, as far as the two ids can tell.
 ///
-/// If one cluster was recovered twice, its family has two branches, and an id does not name its branch. So a cluster
-/// also supersedes one of the other branch, if it has more recoveries and was not recovered at an earlier entry.
+/// The ids cannot always tell. For example, A is recovered twice: at entry 70, which gives B, and at entry 80, which
+/// gives C. Then C is recovered at entry 90, which gives D. The id of D does not say whether D comes from B or from C,
+/// so D supersedes both.
 pub fn supersedes(cluster: Uuid, other: Uuid) -> bool {
     let new = Lineage::of(cluster);
     let old = Lineage::of(other);
-    // A recovered cluster continues the log of its predecessor. So a cluster that was recovered at an earlier entry
-    // than `other` cannot descend from `other`, however many recoveries it counts.
-    let is_later = new.recoveries > old.recoveries && new.entry >= old.entry;
-    new.family == old.family && is_later
+    let has_more_recoveries = new.recoveries > old.recoveries;
+    // A recovered cluster continues the log of its predecessor, so a descendant of `other` was recovered at the same
+    // entry as `other`, or at a later one.
+    let may_continue_log = new.entry >= old.entry;
+    new.family == old.family && has_more_recoveries && may_continue_log
 }
 
 /// The last log entry of the predecessor. `None`: the cluster has no predecessor.

@@ -28,11 +28,11 @@
 //! Decisions:
 //!
 //! * Lengths are checked against limits before memory is allocated, and a frame that has begun must end in time.
-//! * The bytes in flight are bounded for each link, and for all clients together. A server does not begin to make a
-//!   response until that response fits within these bounds.
+//! * The bytes in flight are bounded for each link, and for all clients together. A server reserves space for the
+//!   largest response that a request can get, and makes the response only when that space is free.
 //! * Every call has a deadline.
-//! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which decides which
-//!   nodes may take part.
+//! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which keeps out
+//!   nodes that were removed, or whose data directory has lost state.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
 //! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own CA whether
 //!   they are nodes or clients. A certificate names a role but no node id, because a node needs its certificate before

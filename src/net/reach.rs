@@ -23,19 +23,22 @@ const REACH_TIME: Duration = Duration::from_secs(2);
 /// The reason if a process accepts the connection, but does not send the token.
 const TAKEN: &str = "another program listens there";
 
-/// Whether this error of [`reaches`] would remain once the new node runs: another program has the port, or the name is
-/// unknown. The error is recognised by its words, because members of all releases report it as text.
+/// Whether this error of [`reaches`] would remain once the new node runs: another program has the port, or the host
+/// name is unknown. Other errors may be harmless: if the node's data directory is prepared on another machine, nothing
+/// listens at the node's address yet.
+///
+/// The error is recognised by its words, because members of all releases report it as text.
 pub fn is_hopeless(why: &str) -> bool {
     why.contains(TAKEN) || why.contains(LOOKUP_FAILED)
 }
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
-    // The members may resolve the node's name to an address of either kind.
+    // A node with a host name listens on all addresses. The members may resolve that name to IPv4 or to IPv6.
     let with_ipv6 = true;
     let listener = match listen(address.to_listen(), with_ipv6).await {
         // With network address translation, the members use an address that this machine does not have. Then listen on
-        // all addresses that it has.
+        // all IPv4 addresses that it has.
         Err(e) if e.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await?
         }

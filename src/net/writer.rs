@@ -6,9 +6,9 @@
 //! answer it. So a caller that has just queued a frame may poll the future itself, and so write the frame on its own
 //! thread ([`Writer::write_now`]).
 //!
-//! When the socket has space again, or the queue gets a frame, only the waker of the latest poll is woken. A caller
-//! does not come back to poll again. So its last poll passes the waker of the link's task, and that task does any later
-//! work.
+//! A future remembers only the waker of its latest poll, and wakes it when the socket has space again, or the queue
+//! gets a frame. That later work is for the link's task, because a caller does not come back to poll again. So before
+//! a caller leaves, it polls with the waker of the link's task.
 
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use parking_lot::Mutex;
@@ -25,8 +25,8 @@ struct WriterState {
     /// The future that writes the queued frames, and returns why it has ended. Whoever polls it to its end leaves that
     /// result here, for the link's task. `Gone` after the result was taken, or the writer was closed.
     writing: MaybeDone<BoxFuture<'static, String>>,
-    /// Wakes the link's task. It does nothing until that task has first polled. No wake-up is lost by that, because the
-    /// first poll finds all work that is left.
+    /// The waker of the link's task. Until that task has first polled, this is a waker that does nothing. No wake-up is
+    /// lost meanwhile, because the task's first poll finds all work that is left.
     task: Waker,
 }
 
@@ -59,8 +59,8 @@ impl Writer {
             return;
         };
 
-        // Queuing the frame wakes the waker of the latest poll, which is that of the link's task. To let that task
-        // sleep, first poll with a waker that does nothing.
+        // The future holds the waker of the link's task, so queuing the frame would wake that task, although this
+        // thread writes the frame. This poll replaces that waker with one that does nothing.
         let _ = state.poll(Waker::noop());
         queue_frame();
 

@@ -4,8 +4,8 @@
 //! example, [`issue`] generates a private key for a new node, and signs a certificate for it. It writes both to a new
 //! certificate directory, with copies of `ca.pem` and `revoked.pem`. That directory is all that the node needs.
 //!
-//! `ca-key.pem` may not belong to `ca.pem`, and nobody would then accept what it signs. So a new certificate or
-//! revocation list is verified against `ca.pem` before it is written.
+//! If `ca-key.pem` is the key of another CA than `ca.pem`, signing succeeds, but nobody accepts the signature. So a new
+//! certificate or revocation list is verified against `ca.pem` before it is written.
 
 use super::Keys;
 use super::certificate::{Limit, Role, SCOPED_NAME, Serial, Subject};
@@ -58,8 +58,8 @@ impl Authority {
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// A ledger with the revocations in `revoked.pem`. Fails if that file is damaged. Otherwise the next revocation
-    /// would replace it with a list that lacks the earlier revocations.
+    /// A ledger with the revocations in `revoked.pem`. A damaged file is an error: if it counted as empty, the next
+    /// revocation would replace it with a list that lacks the earlier revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
@@ -137,7 +137,7 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
         revoked: authority.revoked,
     };
 
-    // Load the files as their user will, before they are written: `ca-key.pem` may not belong to `ca.pem`.
+    // Before the files are written, load them as their user will. That fails if `ca-key.pem` does not match `ca.pem`.
     Keys::new(directory, &texts)
         .map_err(|why| failed("create a certificate with the CA in", authority_directory, &why))?;
 
@@ -167,9 +167,11 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
     revoke_serials(authority_directory, &serials, &authority.ledger()?)
 }
 
-/// Like [`revoke`], for the certificates with these serial numbers. The CA's directory may have copies on other
-/// machines, which have signed further revocations. The new list also gets those that the ledger `known` has.
-pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Ledger) -> Result<(PathBuf, usize)> {
+/// Like [`revoke`], for the certificates with these serial numbers.
+///
+/// Another machine may have a copy of the CA's directory, and may have signed revocations that the `revoked.pem` here
+/// lacks. So the new list also gets the revocations in `ledger`, through which the caller may have learned of them.
+pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], ledger: &Ledger) -> Result<(PathBuf, usize)> {
     // Without the lock, two revocations could read the same list, and the later one would undo the other.
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
@@ -177,8 +179,8 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Le
     // Begin with the new revocations, and add the earlier ones. `extend` overwrites the date of a serial number that is
     // present already, so a certificate that was revoked before keeps its earlier date.
     let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
-    for list in known.lists.iter().chain(&authority.ledger()?.lists) {
-        // `known` may also have lists that were signed by a CA that is not in this `ca.pem`. Those are left out.
+    for list in ledger.lists.iter().chain(&authority.ledger()?.lists) {
+        // The caller's ledger may also have lists of CAs that are not in this `ca.pem`.
         if authority.trust.authorities.contains(&list.signer) {
             revoked.extend(list.revoked.clone());
         }
@@ -190,7 +192,7 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Le
         return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", path.display()));
     }
 
-    // Verify the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
+    // Before the list is written, verify its signature. That fails if `ca-key.pem` does not match `ca.pem`.
     SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities).map_err(|_| {
         failed("revoke certificates with", authority_directory, &"ca-key.pem does not belong to ca.pem")
     })?;
@@ -203,8 +205,10 @@ pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
     Authority::open(authority_directory)?.ledger()
 }
 
-/// The entry of the ledger that gives a name to the first certificate in this file. `is_tracked`: the nodes have
-/// recorded the uses of certificates ever since this certificate was created.
+/// The entry of the ledger that gives a name to the first certificate in this file.
+///
+/// `is_tracked` says that the nodes have recorded all uses of this certificate since it was created. Only then does a
+/// ledger without a use prove that the certificate is unused. Nodes of earlier releases record no uses.
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))

@@ -10,7 +10,7 @@
 //! ```text
 //! ca.pem       certificate of the trusted CA; several while the CA is being replaced
 //! cert.pem     certificate of this process: its role, signed by the CA
-//! key.pem      private key of cert.pem; only its owner may be able to read it
+//! key.pem      private key of cert.pem; must be readable only by its owner
 //! revoked.pem  the certificates that the CA has revoked; missing: none
 //! ledger       more revocations, which this machine has learned from the nodes; missing: none
 //! ca-key.pem   private key of the CA, in a directory of its own; signs new certificates, and no node needs it
@@ -20,6 +20,10 @@
 //! exist already. For example, a node gets the revocation of a connected mount's certificate. [`Keys::learn`] adds it
 //! to the ledger, and wakes all connections. Each connection checks the certificate of its other end again, and the
 //! mount's connection closes.
+//!
+//! The ledger also records which certificates were invited, and which were used. A node saves the whole ledger in its
+//! data directory. Other processes save only the revocations, in their certificate directory. A save is skipped if the
+//! *digest*, a hash of the part to be saved, equals the digest of what is on disk already.
 //!
 //! Deliberately absent: a revocation service that each connection asks, because each connection would depend on it.
 
@@ -66,7 +70,8 @@ use tokio::sync::watch;
 use trust::Trust;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How often a connection compares the expiry of its certificate with the clock, which may jump.
+/// How often a connection looks at the clock while it waits for the other end's certificate to expire. The clock may
+/// jump, so one long sleep could end too late.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 /// Warnings about a certificate begin this long before it expires. This leaves time to plan its replacement.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -138,7 +143,8 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Like [`load`](Self::load), but accepts a revoked certificate, as a reload must (see [`Self::try_reload`]).
+    /// Like [`load`](Self::load), but succeeds even if the certificate in the directory is revoked. A reload needs
+    /// that, because the other revocations in the directory must still take effect.
     fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
@@ -146,8 +152,7 @@ impl Keys {
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
         keys.merge_into_ledger(store::read(directory)?);
-        // Everything in the ledger comes from the directory, so mark the ledger as saved. The digest covers only the
-        // revocations, because that is the part which is saved in a certificate directory.
+        // All revocations in the ledger have just been read from the directory, so they need not be saved again.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
@@ -361,8 +366,8 @@ impl PeerCertificate {
 
     /// Record in the ledger, in memory, that this certificate was used.
     pub(super) fn record_use(&self) {
-        // An error is ignored, because a full ledger must not keep anybody out. `node` stays empty: only a node itself
-        // records the address at which it runs.
+        // The field `node` is for the address of a node that runs with the certificate. Only that node records its
+        // address, so the field is empty here. An error is ignored, because a full ledger must not keep anybody out.
         let _ = self.keys.learn(Entry::Use { serial: self.holder.serial.clone(), node: String::new() });
     }
 
@@ -432,8 +437,8 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
         return None;
     };
     let directory = keys.directory.clone();
-    // A mount's certificate directory may be inside the tree that the mount itself serves. Then the mount must answer
-    // its own reads of these files. So the files are read on a thread that may block.
+    // Read the files on a separate thread. A mount's certificate directory may be inside the tree that the mount itself
+    // serves, and the runtime's threads must then stay free to answer these reads.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
             tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());
