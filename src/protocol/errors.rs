@@ -71,14 +71,14 @@ pub enum TryError {
     /// Not done, although the cluster may have a majority. Another node may answer.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Not done: the command was sent so long ago that its caller may have given up. Only the leader returns this
-    /// error.
+    /// Not done: the cluster time that the client has sent with the command is so old that the command's caller may
+    /// have given up. Only the leader returns this error.
     #[error("the command is late")]
     Late,
 }
 
-/// Why one node cannot answer. The cause is not sent to the client. The client gets the same response as for
-/// [`TryError::NoMajority`], because clients of all releases try again after that response.
+/// Why one node cannot answer. A node logs this cause, but does not send it to the client. The client gets the same
+/// response as for [`TryError::NoMajority`], because clients of all releases try again after that response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     #[error("the node or its leader cannot be reached")]

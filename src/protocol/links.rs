@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
-/// The most connections that are kept open: one of each of the six kinds to 16 nodes.
+/// The most connections that are kept open. That is enough for all six kinds to each of 16 nodes.
 const LINKS_MAX: usize = 96;
 
 /// Which of the connections to a node a request uses.
@@ -92,8 +92,8 @@ impl Links {
             // are opened again. Calls in flight are not affected, because each has a clone of its link.
             open.clear();
         }
-        // Requests for a read index are small, and reads wait for them. So they use the purpose `Control`, as
-        // heartbeats do: such a connection is closed sooner than others if the peer does not acknowledge its data.
+        // A connection with the purpose `Control` is closed sooner than others if the peer does not acknowledge its
+        // data. That suits the requests for a read index: they are small, and reads would hang on a dead connection.
         let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
         let connect = || Link::new(self.own.clone(), to.address, to.node, purpose);
         open.entry(to).or_insert_with(connect).clone()
@@ -152,8 +152,10 @@ impl Links {
         Ok((C::from_response(response)?, body))
     }
 
-    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`]. Requests
-    /// for the connections `Events` and `Queue` always use these, whatever `to.lane` says.
+    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`].
+    ///
+    /// Some requests override `to.lane`: waits for events or locks always use [`ConnectionKind::Events`], and a flush
+    /// of write-behind always uses [`ConnectionKind::Queue`].
     #[inline(never)]
     pub fn send(
         &self,

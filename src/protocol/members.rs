@@ -116,11 +116,12 @@ pub struct RosterEntry {
     pub voter: bool,
     /// How often the member has started, as far as the cluster knows. `None`: no start is recorded.
     pub incarnation: Option<u64>,
-    /// The cluster knows that the member's log is durable up to this index.
+    /// The replicated state records that the member's log is durable up to this index. 0: nothing is recorded.
     pub holds: u64,
-    /// How many entries of the leader's log the member is not known to have. Only the leader knows this.
+    /// How many entries of the leader's log the member is not known to have. `None` in a roster that is not the
+    /// leader's.
     pub lag: Option<u64>,
-    /// Whether the member has responded recently. Only the leader knows this.
+    /// Whether the member has responded to the leader recently. `None` in a roster that is not the leader's.
     pub answers: Option<bool>,
 }
 
@@ -142,6 +143,7 @@ impl Roster {
         let mut silent = Vec::new();
         for (node, entry) in self.nodes.iter().filter(|(_, entry)| entry.voter) {
             voters += 1;
+            // In a roster that is not the leader's, this returns at the first voter.
             let has_responded = entry.answers?;
             if !has_responded {
                 silent.push(*node);

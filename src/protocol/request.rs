@@ -2,8 +2,10 @@
 //!
 //! The macro `requests!` has one line for each request. For example, `GetClock {} -> Clock(u64)` defines the struct
 //! [`GetClock`], the variant `Request::GetClock`, and an implementation of [`Call`] that takes the `u64` out of
-//! `Response::Clock`. In all requests, `wait_ms` is the time that the node may take. A request that returns no value
-//! has the response `Body(())`. Bulk data is in neither of these types, but in the *body* of the message.
+//! `Response::Clock`. In all requests, `wait_ms` is the time that the node may take.
+//!
+//! Bulk data, such as the bytes of a file, travels beside the encoded request or response, as the *body* of the
+//! message. The response `Body(())` has no value of its own. It answers requests that return only a body, or nothing.
 //!
 //! The fields of a released request cannot change. So a later addition is a new request that wraps the old one:
 //! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`HolderRead`] adds a session. A node unwraps them
@@ -47,6 +49,7 @@ const OPEN_FILES_BYTES_MAX: usize = OPEN_FILES_MAX * ENCODED_INO_BYTES_MAX + 102
 /// The most bytes that a response needs in addition to the requested data.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 256;
 
+// One read can return as many bytes as one write can store.
 const _: () = assert!(BODY_BYTES_MAX <= READ_BYTES_MAX as usize);
 
 /// A request, and the type of its response.
@@ -55,8 +58,9 @@ pub trait Call: Into<Request> + Send {
     /// Whether the request carries a client's command.
     const IS_COMMAND: bool = false;
 
-    /// A client may repeat a command without its body, if it expects that the leader has kept the body. This tells
-    /// whether the response may mean that the leader has not (see [`BODY_DROPPED`](crate::BODY_DROPPED)).
+    /// When the leader refuses a command as late, it keeps the command's body for a while, and the client repeats the
+    /// command without the body. Returns whether this response to the repetition may mean that the leader no longer has
+    /// the body ([`BODY_DROPPED`](crate::BODY_DROPPED)). The client must then send the body again.
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
@@ -144,8 +148,10 @@ requests! {
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
     /// From a node to the leader: get the number of bytes that still fit on the disks of a majority.
     GetWritable {} -> Writable(u64);
-    /// From a mount: get the orphans that this session has not yet reported as unused, with numbers above `after`. A
-    /// response with a body is also a signal: the node runs a [`ListOpenFiles`], and wants a [`ReportOpenFiles`].
+    /// From a mount: get the orphans that this session has not yet reported as unused, with numbers above `after`.
+    ///
+    /// Mounts send this regularly, so the node also uses the response to ask for their open files: while the node runs
+    /// a [`ListOpenFiles`], the response has a body, and the mount then sends a [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
     /// Wait until the node's applied index is above `seen`, or the time is up. Returns that index.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
@@ -184,7 +190,7 @@ requests! {
     /// From a backup: keep the node's current state as a view, and return its index. `None`: the node has too many
     /// views.
     KeepView { wait_ms: u32 } -> View(Option<LogIndex>);
-    /// From a backup: the view at this index is no longer needed.
+    /// From a backup: the view at this index is no longer needed. The client ignores the index in the response.
     EndView { at: LogIndex } -> View(Option<LogIndex>);
     /// As `RunQuery`, on a view. Refused as `SessionEnded` if the node no longer keeps the view.
     QueryView { at: LogIndex, query: Query } -> Answer(Result<Answer, Refusal>);
@@ -196,7 +202,8 @@ requests! {
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
     /// Get the events, which describe changes, at or below `path`. They begin after the entry `after`, or with `None`,
     /// after the newest entry. A mount names its own session as `except` to leave its own changes out, because its
-    /// kernel has already reported these to programs. If there are no events, the node waits for half of `wait_ms`.
+    /// kernel has already reported these to programs. If there are no events, the node waits for some, but only for
+    /// half of `wait_ms`, so that the empty response still reaches the client in time.
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
     /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
@@ -208,7 +215,8 @@ requests! {
     TimelyPropose { propose: Propose, heard: ClusterTime };
     /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
     /// order. The body of the message is the concatenation of their bodies. The response describes the client's
-    /// delegation. If `entries` is empty, the node does not ask the leader, but responds from its own state.
+    /// delegation. With empty `entries`, the client only asks about its delegation, and the node responds from its own
+    /// state, without the leader.
     /// `first_outstanding` is as in [`fs::Request`]: the lowest sequence number for which the client awaits a reply.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
@@ -301,7 +309,7 @@ impl Request {
                 *freshness == Freshness::Confirmed || query.is_newer_than_some_builds()
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
-            // All supported releases know the types of requests that precede `RenewLease`.
+            // New types of requests are added at the end, and all supported releases know those before `RenewLease`.
             _ => self.position() >= RequestType::RenewLease as usize,
         }
     }

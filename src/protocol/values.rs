@@ -1,8 +1,9 @@
 //! The values in requests and responses about files, leases and events.
 //!
-//! The types for leases keep a client's cache correct. With each answer, the node lists the *objects*, inodes and
-//! names, on which the answer depends. With each renewal of the lease, it lists the objects that log entries have
-//! touched since. The client then drops the answers that depend on a touched object.
+//! A client may answer from its cache while it has a *lease*, which a node grants for a short time. With each answer,
+//! the node lists the *objects*, inodes and names, on which the answer depends. With each renewal of the lease, the
+//! node lists the objects that new log entries have *touched*, that is, may have changed. The client then drops the
+//! answers that depend on a touched object.
 
 use keelfs_fs::{Answer, Event, Ino, LogIndex, Object, Refusal};
 use serde::{Deserialize, Serialize};
@@ -86,7 +87,7 @@ pub struct LeasedAnswer {
     pub answer: Result<Answer, Refusal>,
     /// The client may cache the answer until one of these objects is touched. `None`: the answer must not be cached.
     pub dependencies: Option<Vec<Object>>,
-    /// The inodes in the answer that have no extended attributes, so that the client need not send queries for any.
+    /// The inodes in the answer that have no extended attributes. This saves the client the queries for them.
     pub without_xattrs: Vec<Ino>,
 }
 
