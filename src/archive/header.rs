@@ -84,17 +84,13 @@ impl Header {
         before_nul(&self.0[field])
     }
 
-    /// The path of the member. In ustar, a long path is split between [`PREFIX`] and [`NAME`]. GNU tar has another
-    /// magic, and keeps other things at the place of the prefix.
+    /// The path of the member. In ustar, a long path is split between [`PREFIX`] and [`NAME`]. The format of GNU tar
+    /// keeps other things at the place of the prefix.
     pub fn name(&self) -> Vec<u8> {
+        // `text` stops at the first NUL. So the magic of ustar reads "ustar", and that of GNU tar reads "ustar  ".
+        let is_ustar = self.text(MAGIC) == b"ustar";
         let prefix = self.text(PREFIX);
-        // The text of a field ends at the first NUL, so this comparison omits the version in `USTAR`. The magic of GNU
-        // tar differs, because it has spaces after `ustar`.
-        if self.text(MAGIC) == b"ustar" && !prefix.is_empty() {
-            [prefix, b"/", self.text(NAME)].concat()
-        } else {
-            self.text(NAME).to_vec()
-        }
+        if is_ustar && !prefix.is_empty() { [prefix, b"/", self.text(NAME)].concat() } else { self.text(NAME).to_vec() }
     }
 
     /// The number in a field; `None` if it is invalid. If a number is too large for the field's octal digits, GNU tar

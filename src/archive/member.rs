@@ -19,15 +19,15 @@ use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use keelfs_fs::{AclKind, Name, Timestamp};
 use std::collections::HashSet;
 
-/// The longest path in an archive, in bytes. That is far more than a system call accepts, so a program can create a
-/// longer path through a mount only by descending from directory to directory.
+/// The longest path in an archive, in bytes. This is far more than a system call accepts. A tree can still have a
+/// longer path, but through a mount, a program can create one only by descending from directory to directory.
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 /// A header, and what the headers before it add.
 pub struct Headers<'a> {
     pub header: &'a Header,
-    /// The records that apply to all members, and then those of this member. Of several with the same key, the last one
-    /// counts.
+    /// First the records of global headers, which apply to all members, and then this member's own records. Of several
+    /// records with the same key, the last one counts.
     pub records: Vec<PaxRecord<'a>>,
     /// GNU tar's long name of the member.
     pub long_name: Option<Vec<u8>>,
@@ -86,7 +86,8 @@ impl Headers<'_> {
     }
 
     /// How many bytes of data follow the header. Old programs write a size for links and directories too, but no data,
-    /// so that size is ignored. A hard link has data only if a record gives its size.
+    /// so that size is ignored. The pax format lets a hard link repeat the data of its file; such data is expected only
+    /// if a record gives its size.
     pub fn stored_bytes(&self) -> Result<u64> {
         match self.header.flag() {
             flag::HARD_LINK if self.value("size").is_none() => Ok(0),
@@ -120,8 +121,9 @@ impl Headers<'_> {
         Ok(SparseMap::InRecords(map.collect::<Option<_>>().ok_or(DAMAGED)?))
     }
 
-    /// The size and the holes of a regular file, and the ranges of the file whose bytes follow in the archive. `map` is
-    /// the [map](SparseMap) of a file with holes. Fails unless these ranges add up to `stored_bytes`.
+    /// Describe a regular file. `map` is its [map](SparseMap), if it has holes. Returns the size and the holes of the
+    /// file, and the *stored ranges*: the ranges of the file whose bytes follow in the archive. Fails unless the stored
+    /// ranges add up to `stored_bytes`.
     pub fn content(&self, map: Option<Vec<u64>>, stored_bytes: u64) -> Result<(Content, Vec<Segment>)> {
         let size = if map.is_some() { self.size_with_holes()? } else { stored_bytes };
         if size > FILE_BYTES_MAX {
@@ -129,18 +131,18 @@ impl Headers<'_> {
         }
 
         let mut content = Content { size, segments: map.map(|map| segments(&map, size)).transpose()? };
-        let parts = content.data();
-        if parts.iter().map(|part| part.length).sum::<u64>() != stored_bytes {
+        let stored_ranges = content.data();
+        if stored_ranges.iter().map(|range| range.length).sum::<u64>() != stored_bytes {
             return Err(DAMAGED.into());
         }
 
-        // So far, all stored parts count as data. But `keelfs backup` extends the parts to whole blocks. If they then
-        // include zeros from holes, a comment lists the exact ranges of data. These replace the ranges in `content`,
-        // while `parts` still describes the bytes in the archive.
+        // A stored range may include zeros of a hole. GNU tar expects each range to begin a new block of 512 bytes, so
+        // `keelfs backup` stores the data at 600..700 as the range 512..1024. It lists the exact ranges of data in the
+        // record `comment`, so that a restore makes the same holes.
         if let Some(exact) = self.value("comment").and_then(|comment| comment.strip_prefix(PIECES.as_bytes())) {
             content.segments = Some(segments(&numbers(exact)?, size)?);
         }
-        Ok((content, parts))
+        Ok((content, stored_ranges))
     }
 
     /// The real size of a file with holes. Format 1.0 has it in the record `GNU.sparse.realsize`, formats 0.0 and 0.1

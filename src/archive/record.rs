@@ -19,7 +19,8 @@ pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     for PaxRecord { key, value } in records {
         // The 3 counts the space, the equals sign, and the newline.
         let rest = key.len() + value.len() + 3;
-        // The length includes its own digits. Begin with one digit, and repeat while the sum needs more.
+        // The length includes its own digits, and adding them can make it a digit longer. For example, a rest of 98
+        // gives 99, then 98 + 2 = 100, and finally 98 + 3 = 101.
         let mut length = rest + 1;
         while length != rest + length.to_string().len() {
             length = rest + length.to_string().len();
@@ -77,6 +78,7 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     let mut parts = text.splitn(2, |byte| *byte == b'.');
     let seconds = i128::from(number(parts.next()?)?);
     let mut digits = parts.next().unwrap_or_default().to_vec();
+    // Pad or cut the fraction to nine digits, which are the nanoseconds.
     digits.resize(9, b'0');
     let nanos = number(&digits)? as u32;
 
