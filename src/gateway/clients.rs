@@ -61,7 +61,9 @@ impl Clients {
         Clients { max, tasks: JoinSet::new(), connected: HashMap::new() }
     }
 
-    /// Serve one more client. `connection` must keep the timer up to date, and end when the token is cancelled.
+    /// Serve one more client, by running `connection` as a task. `connection` gets a timer, which it must keep up to
+    /// date, and a token, on whose cancellation it must end. That token is cancelled when this client is replaced, or
+    /// when `stop`, which is for all connections, is cancelled.
     pub fn add<F>(&mut self, stop: &CancellationToken, connection: impl FnOnce(IdleTimer, CancellationToken) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -82,7 +84,8 @@ impl Clients {
             return true;
         }
 
-        // Stop the connection that has been idle longest. Any connection that ends in time makes space.
+        // Stop the connection that has been idle longest, and wait for a task to end. If the task of another connection
+        // happens to end first, that makes space just as well.
         let Some(slot) = self.longest_idle(Instant::now()) else { return false };
         slot.stop.cancel();
         let Ok(Some(ended)) = timeout(END_TIME, self.tasks.join_next_with_id()).await else { return false };
