@@ -63,8 +63,11 @@ impl From<CodecError> for GossipError {
     }
 }
 
-/// Fetch a part of a node's ledger, and add its entries to the ledger in `keys`, without saving them. Returns the
-/// serial number of the node's certificate.
+/// Fetch a part of a node's ledger, and add its entries to the ledger in `keys`, only in memory: [`Keys::save_ledger`]
+/// writes them to disk.
+///
+/// Returns the serial number of the node's certificate. With it, `keelfs invite --revoke` finds out which nodes a
+/// revocation would lock out.
 pub async fn learn(link: &Link, keys: &Keys, part: LedgerPart, deadline: Instant) -> Result<Serial, GossipError> {
     let request = Request::Get { part, digest: keys.ledger().digest(part) };
     let response = call(link, &request, deadline).await?;
@@ -110,7 +113,8 @@ async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<E
         Request::Get { part: LedgerPart::All, .. } | Request::Add(_) if is_scoped => {
             Err("a scoped certificate cannot manage the certificates of the cluster".into())
         }
-        // A node records a use when it sees one itself, and takes no caller's word for it.
+        // The record of a use has no signature, so any caller could make one up. A node only records the uses that it
+        // sees itself, and copies those that it fetches from other nodes with `learn`.
         Request::Add(Entry::Use { .. }) => Err("only a node records the use of a certificate".into()),
         Request::Add(entry) => {
             // Add the entry in memory, and then make it durable.

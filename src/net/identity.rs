@@ -28,15 +28,17 @@ pub struct Identity {
     pub keys: Option<Keys>,
 }
 
-/// One start of a node. From these values, other nodes notice a data directory that was emptied or replaced by an old
-/// copy.
+/// One start of a node. The cluster records the starts of each node, and compares a new start with that record. So it
+/// notices a data directory that was emptied or replaced by an old copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Start {
-    /// Chosen at random when the data directory was created.
+    /// Chosen at random when the data directory was created. A directory that was emptied gets another value.
     pub instance: uuid::Uuid,
-    /// The number of this start of the data directory; stored there, and higher at each start.
+    /// The number of this start. It is stored in the data directory and rises at each start, so an old copy of the
+    /// directory repeats a number that was used before.
     pub incarnation: u64,
-    /// Chosen at random at each start.
+    /// Chosen at random at each start. It tells the recorded start from the start of a copy with the same
+    /// `incarnation`.
     pub run: u64,
     /// Index of the last log entry at this start. A log that ends before an entry that the node has acknowledged is an
     /// old copy. `u64::MAX`: the node is still opening its log, and does not know the index yet.
@@ -55,8 +57,8 @@ pub trait AdmissionCheck: Send + Sync + 'static {
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Rejection {
-    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or its cluster was
-    /// replaced.
+    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or it belongs to
+    /// an old cluster that `keelfs recover` has replaced with a new one.
     pub removed: bool,
     pub why: String,
 }

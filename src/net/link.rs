@@ -41,8 +41,9 @@ const QUEUE_FRAMES_MAX: usize = 256;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Time limit of one connection attempt, whatever the deadline of the call is.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// If the other end refuses the handshake (wrong keys, wrong cluster), it usually does so again. So the next attempt
-/// comes after a pause, which doubles up to the maximum. Calls fail at once until then.
+/// A handshake is *refused* if either end does not accept the other, for example for a wrong certificate or cluster.
+/// That usually happens again. So the next attempt comes after a pause, which doubles up to the maximum. Calls fail at
+/// once until then.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -63,7 +64,8 @@ struct LinkState {
     /// The node that must respond at the address. `None`: any node of the cluster.
     expected: Option<NodeId>,
     purpose: Purpose,
-    /// Checks the other end, on a link between nodes.
+    /// On a link between nodes: decides in each handshake whether the other node may take part in the cluster, and is
+    /// notified if the other node decides that this one may not.
     admission: Option<Arc<dyn AdmissionCheck>>,
     /// `None`: not connected. A call holds this lock until its request is queued. The lock is fair, so requests are
     /// written in the order in which the calls were started.
@@ -85,7 +87,7 @@ struct Failures {
     /// The error of the last failed attempt.
     last: Option<NetError>,
     /// Refused handshakes in a row.
-    refusals: u32,
+    refused_handshakes: u32,
     /// No new attempt before this time.
     retry_at: Option<Instant>,
 }
@@ -94,7 +96,8 @@ struct Failures {
 struct Connection {
     /// The requests to be written. It is closed when the connection is lost.
     queue: mpsc::Sender<Outgoing>,
-    /// Writes the queued requests. The connection's task drives it, and a caller may too.
+    /// Writes the queued requests to the socket. It normally runs in the connection's task, but a call can also run it
+    /// on the call's own thread ([`Writer::write_now`]).
     writer: Arc<Writer>,
     pending: Arc<PendingCalls>,
     /// The number of the next call.
@@ -255,21 +258,21 @@ impl LinkState {
         failures.last = Some(why.clone());
         if !why.is_failed_handshake() {
             failures.retry_at = None;
-            failures.refusals = 0;
+            failures.refused_handshakes = 0;
             return;
         }
 
         // The limit on the doublings prevents an overflow.
-        let doublings = failures.refusals.min(16);
+        let doublings = failures.refused_handshakes.min(16);
         let pause = REFUSED_PAUSE.saturating_mul(1 << doublings).min(REFUSED_PAUSE_MAX);
         failures.retry_at = Some(Instant::now() + pause);
-        failures.refusals += 1;
+        failures.refused_handshakes += 1;
 
-        // An operator has to fix a refusal, so it is logged. A node has several links to each peer, and all would log
-        // the same. So only the one for heartbeats does.
+        // An operator has to fix a refused handshake, so it is logged. A node has several links to each peer, and all
+        // would log the same. So only the link for votes and heartbeats (`Control`) does.
         let is_between_nodes = self.admission.is_some();
         if is_between_nodes && self.purpose == Purpose::Control {
-            // All refusals of this link count as repetitions of one message.
+            // All refused handshakes of this link count as repetitions of one message, whatever their reasons.
             let kind_of_message = "";
             self.refused.warn(kind_of_message, why);
         }
@@ -292,8 +295,8 @@ impl LinkState {
                 return Err(why);
             }
         }
-        // After a success, the next refusal starts with the shortest pause again.
-        self.failures.lock().refusals = 0;
+        // After a success, the next refused handshake starts with the shortest pause again.
+        self.failures.lock().refused_handshakes = 0;
         Ok(guard)
     }
 
@@ -327,7 +330,9 @@ impl LinkState {
         };
 
         let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
-        // If the server does not accept our certificate, the TLS error comes only with its first response.
+        // In TLS 1.3, `tls::connect` returns before the server has checked our certificate. If the server does not
+        // accept it, the TLS error comes from the first read, which is in our own handshake. `tls::described` gives
+        // such an error a readable reason.
         handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
         Ok((wire, certificate))
     }
@@ -378,6 +383,7 @@ impl Connection {
 
 /// Write the queued requests until that fails or the queue is closed. Returns why the writing has ended.
 async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Outgoing>) -> String {
+    // The writes have no deadline, because a busy server may stop reading until it has memory for more requests.
     match write_frames(&mut write, &mut frames, WriteDeadline::None).await {
         Ok(()) => "the link was dropped".into(),
         Err(e) => e.to_string(),
@@ -448,7 +454,8 @@ struct QueuedCall {
 }
 
 impl QueuedCall {
-    /// Wait for the response. A refusal or a rejection becomes an error.
+    /// Wait for the response. Two kinds of responses become errors: the server has *refused* this one message, or it
+    /// has *rejected* this node, which may then never take part in the cluster.
     async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
         let message = match timeout_at(deadline.into(), &mut self.response).await {
             Err(_elapsed) => return Err(NetError::Timeout { address }),

@@ -1,9 +1,13 @@
-//! The responses of a server: each waits until there is space for it, is made, and is queued for its connection.
+//! How a server limits the memory of its responses, and queues them for their connections.
 //!
 //! A small request can cause a large response, and a caller may be slow to read it. So the bytes of responses count
-//! against *budgets*, which are semaphores with one permit for each byte. For example, a read of 1 MiB takes 1 MiB of
-//! permits before its handler's future runs. If the file has only 100 bytes, most permits are returned as soon as the
-//! response is made. The others are returned when the response has been written to the connection.
+//! against *budgets*, which are semaphores with one permit for each byte. For example, a client reads 1 MiB of a file
+//! that has only 100 bytes:
+//!
+//! 1. The request waits for 1 MiB of permits, the expected size of the response.
+//! 2. The handler's future runs, and returns the response with the 100 bytes.
+//! 3. The permits beyond the real size of the response are returned, and the response is queued.
+//! 4. The remaining permits are returned when the response has been written to the connection.
 
 use super::frame::{Direction, Frame, Outgoing};
 use super::message::Message;
@@ -24,7 +28,7 @@ pub(super) struct CallInProgress {
     pub number: u64,
     /// A connection may have only so many calls in progress. This permit counts the call until its response is written.
     pub permit: OwnedSemaphorePermit,
-    /// Requests have a budget too. These permits count the bytes of the request until the response is made.
+    /// Requests have a budget too. These permits count the bytes of the request until it has been handled.
     pub request_bytes: OwnedSemaphorePermit,
 }
 
@@ -45,29 +49,30 @@ impl Responses {
         Responses { queue, budgets }
     }
 
-    /// Wait until there is space for a response of the expected size, then make it and queue it.
+    /// Wait for `expected_bytes` permits. Then run the future `response`, which handles the request, and queue the
+    /// message that it returns.
     pub(super) async fn send(
         self,
         call: CallInProgress,
         expected_bytes: usize,
         response: impl Future<Output = Message>,
     ) -> Result<()> {
-        let mut space = ResponsePermits::take(self.budgets, expected_bytes).await?;
+        let mut response_permits = ResponsePermits::take(self.budgets, expected_bytes).await?;
         let message = sendable(response.await);
 
         // The request has been handled, and the real size of the response is known.
         drop(call.request_bytes);
-        space.resize(message.header.len() + message.body.len()).await?;
+        response_permits.resize(message.header.len() + message.body.len()).await?;
 
         // The remaining permits go with the frame, and are returned when the frame has been written.
         let frame = Frame { direction: Direction::Response, call: call.number, message };
-        let permits = space.permits.into_iter().chain([call.permit]).collect();
+        let permits = response_permits.permits.into_iter().chain([call.permit]).collect();
         // An error means that the caller has disconnected.
         self.queue.send(Outgoing { frame, permits }).await.map_err(std::io::Error::other)
     }
 }
 
-/// The space that one response holds: the same number of permits from each budget.
+/// The permits that one response holds: the same number from each budget.
 struct ResponsePermits {
     budgets: Vec<Arc<Semaphore>>,
     /// One element for each budget, which holds all permits from that budget.
@@ -83,8 +88,8 @@ impl ResponsePermits {
         Ok(held)
     }
 
-    /// Change the permits to this many bytes. To grow, all permits are returned first: responses that hold some permits
-    /// while they wait for more could deadlock.
+    /// Change the permits to this many bytes. To grow, all permits are returned first. Otherwise two responses that
+    /// each hold half of a budget, and each need more, would wait for each other forever.
     ///
     /// Unlike [`take`](Self::take), this function need not limit `bytes`: it is the size of a response that has passed
     /// [`sendable`], and such a response fits into the budget.

@@ -5,13 +5,16 @@
 //! gets a task of its own, which runs the [`Handler`] and queues the response. So a slow request does not delay later
 //! ones on the same connection.
 //!
-//! No caller may exhaust the node's memory, so requests and responses take *permits* from *budgets*, which are
-//! semaphores. For example, a client sends a write of 1 MiB. The request takes one permit for a call of its connection,
-//! and 1 MiB from the budget of all clients. If a budget is used up, the server stops reading from that connection
-//! until other requests end.
+//! A caller is a client or a *peer*, which is another node. No caller may exhaust the node's memory, so a *call* (a
+//! request and its response) takes *permits* from *budgets*, which are semaphores. There are budgets for:
 //!
-//! A *peer* is another node. Each connection of a peer has budgets of its own, so clients cannot use up what Raft
-//! needs.
+//! * the number of calls in progress on one connection;
+//! * the bytes of requests: one budget for all clients together, and one for each connection of a peer;
+//! * the bytes of responses: one budget for each connection, and one more for all clients together.
+//!
+//! For example, a client's write of 1 MiB takes one permit for the call, and 1 MiB of permits for the request. If
+//! either budget is used up, the server stops reading from that connection until other calls end. Peers share no budget
+//! with clients, so clients cannot use up what Raft needs.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
@@ -57,8 +60,9 @@ const CLIENT_BUFFER_BYTES: usize = 2 << 10;
 const PEER_BYTES_MAX: usize = 64 << 20;
 /// The most bytes of requests in progress from all clients together.
 const CLIENT_BYTES_MAX: usize = 256 << 20;
-/// Largest header that a client may send: twice the limit of a request, so that a request slightly above it gets an
-/// error instead of a closed connection.
+/// Largest header that a client may send. The header holds the encoded command, and a larger header closes the
+/// connection. The limit is twice that of a command, so that a command that is only slightly too large gets an error
+/// response instead.
 const CLIENT_HEADER_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 /// A frame above this size counts as large.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
@@ -78,7 +82,8 @@ pub trait Handler: Send + Sync + 'static {
         0
     }
 
-    /// Whether this message counts as a use of the caller's certificate, which the ledger records.
+    /// Whether this message counts as a use of the caller's certificate. The [ledger](super::keys::Ledger) records
+    /// which certificates were used, so that the operator can revoke the unused ones.
     fn is_use_of_key(&self, _message: &Message) -> bool {
         true
     }
@@ -86,7 +91,9 @@ pub trait Handler: Send + Sync + 'static {
     /// Called when a node that has connected here tells this process that it may never take part in the cluster.
     fn expelled(&self, _rejection: Rejection) {}
 
-    /// `Err`: this start of this node may never take part (see [`AdmissionCheck`](super::AdmissionCheck)).
+    /// Check a calling peer, in its handshake and again at each request. `Err`: this [`Start`] of the peer may never
+    /// take part in the cluster, for example because the peer runs on an old copy of its data directory (see
+    /// [`AdmissionCheck`](super::AdmissionCheck)).
     fn admit(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), Rejection> {
         Ok(())
     }
@@ -220,12 +227,13 @@ impl<H: Handler> Server<H> {
     async fn serve(self: Arc<Self>, Accepted { wire, hello, certificate }: Accepted, address: SocketAddr) {
         let Wire { read, mut write } = wire;
         let Hello { node, start, purpose, .. } = hello;
-        // Without certificates, all callers have the certificate id 0, and no scope.
+        // `key` identifies the caller's certificate, and `limit` is what that certificate allows if it is scoped.
+        // Without certificates, all callers have the key 0, and no limit.
         let key = certificate.as_ref().map_or(0, PeerCertificate::id);
         let limit = certificate.as_ref().and_then(PeerCertificate::limit);
         let caller = Caller { address, node, start, purpose, key, limit };
 
-        // When this function returns, the token cancels the requests that are useless without the connection.
+        // When this function returns, the token cancels a client's requests, and all requests about the ledger.
         let disconnected = CancellationToken::new();
         let _cancel_on_return = disconnected.clone().drop_guard();
 
@@ -291,7 +299,8 @@ impl<H: Handler> Server<H> {
             let call_permit = permits(calls.clone(), 1).await?;
             let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
 
-            // The calling node has rejected this node. That ends the connection.
+            // A calling peer checks the admission of this node too, after it has got the response to its handshake. If
+            // it rejects this node, it sends the rejection as a request. That ends the connection.
             if frame.message.kind == KIND_REJECTED && is_peer {
                 let report = |rejection| self.handler.expelled(rejection);
                 return Err(handshake::report_rejection(&frame.message.header, report));
@@ -322,8 +331,9 @@ impl<H: Handler> Server<H> {
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             self.spawn_request(caller, call, frame.message, &responses, &disconnected);
             if is_large {
-                // The writes of a large file should begin in the order in which they have arrived, but tokio runs the
-                // newest task first. So let the task of this request begin before the next one is spawned.
+                // A mount sends a large file as several writes at once. If these overtake each other, they are refused
+                // and must be sent again. But tokio runs the newest task first. So let the task of this request begin
+                // before the next one is spawned.
                 tokio::task::yield_now().await;
             }
         }

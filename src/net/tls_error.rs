@@ -9,7 +9,7 @@ use rustls::{AlertDescription, CertificateError, Error as TlsError};
 /// which machine has the CA.
 pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `keelfs setup --help`";
 
-/// How a node's reason begins if it refuses a revoked certificate.
+/// The words in the reason with which a node refuses a revoked certificate.
 pub(super) const REVOKED: &str = "the caller's key was revoked";
 
 /// Whether `why`, the reason of a refused handshake, says that the certificate of this process is revoked. Nodes send
@@ -27,7 +27,8 @@ pub enum DateError {
     /// Usually the certificate really has expired, and the clock is right.
     #[error("the certificate has expired, by the clock of this machine: correct that clock, or {NEW_KEYS}")]
     Expired,
-    /// The other end has refused our certificate. Its alert does not say which of the two dates is the reason.
+    /// The other end has refused our certificate. It sends the same TLS alert for a certificate that has expired and
+    /// for one that is not valid yet.
     #[error(
         "our certificate has expired or is not valid yet, by the clock of the other end: correct that clock, or \
          {NEW_KEYS}"
@@ -58,10 +59,12 @@ pub(super) fn describe(error: &TlsError) -> String {
                                         without a certificate, or a port of another protocol"
             .into(),
         TlsError::NoCertificatesPresented => "the other end presented no certificate".into(),
+        // The CAs of all clusters have the same name. So rustls may take our CA for the issuer of a foreign
+        // certificate, and then reports a bad signature instead of an unknown issuer.
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the certificate is not signed by the CA in ca.pem: it belongs to another cluster".into()
         }
-        // The name in a certificate is a role, not a host, and a caller always demands the name of the role of nodes.
+        // Our certificates name a role instead of a host, and every caller demands the name `node.keelfs` of a server.
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => "the certificate is not that of a node".into(),
@@ -70,6 +73,7 @@ pub(super) fn describe(error: &TlsError) -> String {
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         ) => "the certificate is that of a client".into(),
         TlsError::InvalidCertificate(why) => format!("the certificate is invalid: {why}"),
+        // The other end sends these alerts if it finds an `UnknownIssuer` or a `BadSignature` in our certificate.
         TlsError::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             "the other end does not trust the CA that signed our certificate: it is from another cluster".into()
         }

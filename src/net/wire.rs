@@ -51,9 +51,13 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 
 /// Open a connection, through the dialer of this thread if it has one.
 ///
-/// A TCP connection counts as lost when sent bytes stay unacknowledged for too long. That time is shorter for votes and
-/// heartbeats ([`Purpose::Control`]), because of a leader that can send but not receive: its heartbeats prevent the
-/// election of another node, until its connections are closed.
+/// The kernel closes a TCP connection when sent bytes stay unacknowledged for too long. That time is shorter for votes
+/// and heartbeats ([`Purpose::Control`]), to replace a leader sooner that can send packets but receives none:
+///
+/// 1. The leader gets no responses, and can commit nothing.
+/// 2. Its heartbeats still reach the followers, so they elect no other node.
+/// 3. The leader gets no TCP acknowledgements either. When the time is over, its kernel closes the connections, the
+///    heartbeats end, and the followers begin an election.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {

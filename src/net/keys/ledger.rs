@@ -9,8 +9,11 @@
 //! must be refused also while there is no majority.
 //!
 //! A revocation counts only with the signature of a trusted CA. So the thief of a node, who lacks the CA's key, cannot
-//! lock the other machines out. A signed entry is dropped only when the machine no longer trusts the CA that has signed
-//! it.
+//! lock the other machines out. In an invitation, the CA has signed the certificate, but not the name. The record of a
+//! use has no signature.
+//!
+//! There is one exception to the growth: when a machine no longer trusts a CA, it drops the revocations and the
+//! invitations of that CA.
 
 use super::certificate::{Serial, Subject};
 use super::revoked::SignedList;
@@ -34,7 +37,11 @@ pub enum Entry {
     /// A certificate revocation list, in DER.
     Revocations(Vec<u8>),
     Invitation(Invitation),
-    /// The certificate was used. If a node has run with it, `node` is the address of that node; otherwise it is empty.
+    /// The certificate was used. A node records two kinds of uses:
+    ///
+    /// * A caller has sent it a request with the certificate. Then `node` is empty.
+    /// * The node itself runs with the certificate. Then `node` is its address, by which the operator can name the
+    ///   certificate in a revocation.
     Use {
         serial: Serial,
         node: String,
@@ -137,8 +144,11 @@ impl Ledger {
         true
     }
 
-    /// Add an invitation, and return whether it is new. A certificate keeps the name of its first invitation. Otherwise
-    /// its holder could rename it, and escape a revocation by name.
+    /// Add an invitation, and return whether it is new.
+    ///
+    /// The name is not signed, so a thief could send a second invitation for the stolen certificate, with another name.
+    /// If that replaced the first invitation, a revocation by the original name would miss the certificate. So a
+    /// certificate keeps the name of its first invitation.
     fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
         let certificate = CertificateDer::from(&invitation.certificate[..]);
         let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
@@ -180,8 +190,9 @@ impl Ledger {
         self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
     }
 
-    /// A hash of this part of the ledger. Two ledgers must have the same digest if they know the same facts. The same
-    /// revocations may have arrived in different lists, so the digest covers each revocation, and not the lists.
+    /// A hash of this part of the ledger. Two machines compare their digests to find out whether they need to exchange
+    /// entries, so ledgers that know the same facts must have the same digest. The same revocations may have arrived in
+    /// different lists, so the digest covers each revocation, and not the lists.
     pub(crate) fn digest(&self, part: LedgerPart) -> u64 {
         // The hashes of the facts are combined by XOR, so their order does not matter. The set removes duplicates,
         // which would cancel out.
@@ -234,8 +245,10 @@ impl Ledger {
     }
 }
 
-/// The size of the invitations or the uses after one more entry, which consists of `name` and `data`. An error if the
-/// entry exceeds a limit.
+/// The size of the invitations or the uses after one more entry. An error if the entry exceeds a limit.
+///
+/// For an invitation, `name` is its name and `data` its certificate. For a use, `name` is the address of the node, if
+/// any, and `data` the serial number.
 fn size_with_entry(bytes_before: usize, name: &str, data: &[u8]) -> Result<usize, BadEntry> {
     let bytes = bytes_before + name.len() + data.len();
     if name.len() > NAME_BYTES_MAX {

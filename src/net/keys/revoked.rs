@@ -37,8 +37,8 @@ impl SignedList {
     pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
         let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
-        // A file that was cut short must not pass for a file with fewer lists. So it must have at least one list, and
-        // its last line must end a list.
+        // A file that was cut short would lack revocations. To notice that, demand at least one list, and a last line
+        // that ends a list. Only a cut exactly between two lists passes this check.
         let last_line = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
         let is_whole = last_line.is_some_and(ends_pem_section);
         match lists {

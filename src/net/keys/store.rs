@@ -19,8 +19,8 @@ const FORMAT_LINE: &[u8] = b"keelfs-ledger-1\n";
 pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
     pub(super) part: LedgerPart,
-    /// The digest (a hash) of the entries that are on disk already, and that the next start of this process would load.
-    /// While the ledger has this digest, it need not be saved.
+    /// The [digest](Ledger::digest) that `part` of the ledger had when it was last loaded or saved, or 0 if nothing is
+    /// known to be saved. While the ledger still has this digest, it need not be saved.
     pub(super) saved_digest: u64,
 }
 
@@ -37,8 +37,8 @@ impl LedgerFile {
 /// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned
 /// other revocations. So the file is merged with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
-    // The new file belongs to the user of this process. So write only in a directory of that user: otherwise root,
-    // for example, would leave a file of its own among the files of another user.
+    // Write only if the user of this process owns the directory. Otherwise a command that runs as root, for example,
+    // would leave a file that belongs to root in the certificate directory of an ordinary user.
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
         return Err(failed("write to", directory, &"it belongs to another user"));
