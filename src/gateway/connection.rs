@@ -3,8 +3,11 @@
 //! An idle client uses a socket and a task. Buffers are allocated when bytes arrive, and freed after the last response.
 //!
 //! Large contents are limited by a memory [budget](super::budget) that all connections share. A connection waits for a
-//! *permit* from that budget before it receives or sends such a content. While the budget is used up, a connection
-//! that stalls in receiving such a content, or in sending a large piece of it, is ended, so that others get the memory.
+//! *permit* from that budget before it receives or sends such a content.
+//!
+//! A client that stalls must not keep a permit that others need. So each wait for the socket in a large transfer races
+//! against [`Budget::used_up`], which checks the budget every few seconds, and not before the first few have passed.
+//! If the wait has lasted that long and the budget is used up, the connection is ended.
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;
@@ -105,6 +108,7 @@ impl Connection {
     /// Wait for bytes of the client, and pass them to the parser. If the parser awaits a large content, first wait for
     /// a permit. Returns the number of bytes, which is 0 if the client has finished sending.
     async fn receive(&mut self) -> io::Result<usize> {
+        // Unless a large content is awaited, `take` returns `None` at once.
         if self.permit.is_none() {
             self.permit = self.common.budget.take(self.parser.awaited_content_bytes()).await;
             if self.permit.is_some() {
@@ -118,8 +122,7 @@ impl Connection {
             self.idle.start();
             tokio::select! {
                 ready = timeout_at(deadline, self.socket.readable()) => ready??,
-                // A stalled client must not keep memory that others need. `used_up` first sleeps for some seconds, so
-                // it does not end a client that keeps sending.
+                // The client holds a permit and has sent nothing for some seconds, while others need the memory.
                 () = self.common.budget.used_up(), if self.permit.is_some() => return Err(too_slow()),
             }
             self.idle.stop();
@@ -164,9 +167,10 @@ impl Connection {
         self.send_if_full().await
     }
 
-    /// Send the response to a `read`: a line with the version and the size, and then the content in pieces. The reader
-    /// fails if the file changes between two pieces. That closes the connection: the client gets fewer bytes than
-    /// announced, but never bytes of another version.
+    /// Send the response to a `read`: a line with the version and the size, and then the content in pieces.
+    ///
+    /// If the file changes between two pieces, fetching the next piece from the cluster fails. That closes the
+    /// connection: the client gets fewer bytes than announced, but never bytes of another version.
     async fn send_contents(&mut self, mut contents: Download) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {
@@ -176,8 +180,8 @@ impl Connection {
             } else {
                 // Send a large piece without copying it to the buffer. What is in the buffer must go first.
                 self.send_buffered().await?;
-                // As in `receive`, a stalled client is ended if the budget is used up. No test for a permit is needed
-                // here: the permit for the pieces is in `contents`, and a piece of this size counts as large.
+                // A piece of this size counts as large, so `contents` holds a permit. End the connection if the client
+                // does not take the piece for some seconds, while others need the memory.
                 tokio::select! {
                     sent = timeout(TRANSFER, self.socket.write_all(&piece)) => sent??,
                     () = self.common.budget.used_up() => return Err(too_slow()),

@@ -3,6 +3,8 @@
 //!
 //! For example, a client sends the two lines `write greeting 5` and `hello`, and gets `OK 42`, where 42 is the new
 //! version of the file. The gateway runs in a node, and turns each request into calls of the [library](crate::client).
+//! Here a *client* is a program that has connected to the gateway. The type [`Client`] is something else: the library's
+//! handle to the cluster, which all connections share.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -11,11 +13,12 @@
 //! | `connection` | one client: bytes in, responses out in the order of the requests, deadlines |
 //! | `budget` | the memory limit for large contents |
 //! | `parser` | bytes → requests, pure |
-//! | `operations` | requests → calls of the client |
+//! | `operations` | requests → calls of the library |
 //! | `responses` | results → lines of the protocol |
 //!
-//! Names are those of the root directory. Files written here are ordinary files on every mount, owned by the user that
-//! the node runs as, and files written on a mount can be read here. Versions are those of `user.keelfs.version`.
+//! The name in a request refers to a file in the root directory of the tree. Files written here are ordinary files on
+//! every mount, owned by the user that the node runs as, and files written on a mount can be read here. A file's
+//! version is the one that a mount shows in the extended attribute `user.keelfs.version`.
 //!
 //! Deliberately absent:
 //!
@@ -113,8 +116,9 @@ async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, 
     clients.end(DRAIN).await;
 }
 
-/// Send an error to a client above the limit of connections. Nothing was sent on this socket before, so the write does
-/// not hold up the listener. The timeout is only a safeguard, for which any short time such as [`ACCEPT_PAUSE`] does.
+/// Send an error to a client above the limit of connections. The listener accepts nobody meanwhile, but the write
+/// returns at once, because the line fits into the empty send buffer of the new socket. The timeout is only a
+/// safeguard, for which any short time such as [`ACCEPT_PAUSE`] does.
 async fn refuse(mut socket: TcpStream) {
     let mut line = Vec::new();
     Response::Internal.append_to(&mut line);

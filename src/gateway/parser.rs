@@ -7,8 +7,9 @@
 //! cas NAME VERSION COUNT [EXPIRY]     likewise; EXPIRY is in seconds
 //! ```
 //!
-//! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived. [`Parser::next_event`] returns the next
-//! *event*: a complete request, or an error. The same stream gives the same events however it is split into pieces.
+//! Pure: no IO, no clock. The caller passes the bytes that have arrived to [`Parser::push`], or reads them directly
+//! into [`Parser::space`]. [`Parser::next_event`] returns the next *event*: a complete request, or an error. The same
+//! stream gives the same events however it is split into pieces.
 //!
 //! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete`
 //! end with their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or
@@ -30,7 +31,7 @@ const VERBS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
 /// Bytes read at a time when the length of the request is not known yet.
 const PIECE_BYTES: usize = 4 << 10;
 
-/// One well-formed request.
+/// One well-formed request. `expiry_ns` is the time until the file expires, or `None` if the request gives no expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Read { name: Name },
@@ -124,8 +125,9 @@ impl Parser {
     }
 
     /// Space at the end of the buffer, into which the caller can read from its socket instead of calling
-    /// [`Parser::push`]. While a content is awaited, the space ends with that content and its CRLF. It is never empty,
-    /// because a read of 0 bytes would look like the end of the stream.
+    /// [`Parser::push`]. While a content is awaited, the space ends with that content and its CRLF. If the buffer has
+    /// all of these bytes already, the space still has one byte, because a read of 0 bytes would look like the end of
+    /// the stream.
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         let bytes = match self.state {
             Expecting::Content { length, .. } => (length + CRLF_BYTES).saturating_sub(self.buffer.len()).max(1),
@@ -211,7 +213,8 @@ fn line_end(buffer: &[u8]) -> LineEnd {
     match window.iter().position(|byte| *byte == b'\n') {
         Some(feed) if feed > 0 && window[feed - 1] == b'\r' => LineEnd::At(feed - 1),
         Some(_) => LineEnd::Invalid,
-        // There is no line feed yet. The line is too long if anything but a carriage return follows the longest line.
+        // There is no line feed yet, so look at the bytes beyond the limit for a line. The line can still be valid if
+        // there are no such bytes, or only the carriage return of its CRLF.
         None => match window.get(CS733_LINE_BYTES_MAX..) {
             None | Some([] | [b'\r']) => LineEnd::NotYet,
             Some(_) => LineEnd::Invalid,

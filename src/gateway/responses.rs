@@ -1,7 +1,7 @@
 //! The response lines of the protocol, and which one each failure gets.
 //!
-//! The protocol has only four error responses. So every failure that is neither a wrong version nor a missing file
-//! becomes `ERR_INTERNAL`.
+//! The protocol has only four error responses. Three have a specific meaning: a wrong version, a missing file, and a
+//! malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.
 
 use crate::client::{Error, ErrorKind};
 use crate::fs::LogIndex;
