@@ -15,8 +15,9 @@ use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowT
 const XZ_PRESET: u32 = 3;
 /// The most memory for the decompression of xz, in KiB: 2 GiB. A file of xz's highest preset needs only 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
-/// A zstd decoder keeps a window of past data in memory. The largest window that is accepted is 2 to this power, as
-/// with `zstd --long=31`. Both values are limits of the zstd library, which allows less on machines with 32 bits.
+/// A zstd decoder keeps a window of past data in memory. The largest window that is accepted has 2 to this power bytes.
+/// That is the most that the zstd library allows: 1 GiB on machines with 32 bits, and otherwise 2 GiB, which is enough
+/// for files from `zstd --long=31`.
 const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -150,6 +151,7 @@ fn open_zstd_frame<R: BufRead>(input: R) -> io::Result<zstd::Decoder<'static, R>
 
 /// Whether a decoder has failed for lack of memory, or at its limit of memory.
 pub fn needs_too_much_memory(error: &io::Error) -> bool {
+    // zstd reports a window above its limit with an error code of its own. Other errors show the cause by their kind.
     match error.get_ref().and_then(|inner| inner.downcast_ref::<zstd::Error>()) {
         Some(of_zstd) => of_zstd.is(ZSTD_error_frameParameter_windowTooLarge),
         None => error.kind() == io::ErrorKind::OutOfMemory,
@@ -158,8 +160,9 @@ pub fn needs_too_much_memory(error: &io::Error) -> bool {
 
 /// Decodes an input that consists of several compressed streams, which zstd calls frames, one after the other.
 ///
-/// Zeros may follow each stream, because bsdtar pads what it writes into a pipe. So each stream gets a decoder `D` of
-/// its own, which owns the input `R` until the stream ends. The zeros are skipped between two decoders.
+/// Zeros may follow each stream, because bsdtar pads what it writes into a pipe. A library's decoder for several
+/// streams would take the zeros for a damaged next stream. So each stream gets a decoder `D` of its own, which owns the
+/// input `R` until the stream ends. The zeros are skipped between two decoders.
 struct Frames<R, D> {
     /// `None`: the input has ended.
     decoder: Option<D>,

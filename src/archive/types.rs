@@ -1,8 +1,10 @@
 //! What a tar archive contains, apart from how it is encoded.
 //!
-//! An archive is a sequence of [members](Member), one for each name. A *backup* is an archive that `keelfs backup` has
-//! written. It also has a [`Start`] and an [`End`], which are stored as comments, so that other programs ignore them.
-//! An *increment* is a backup with only the changes since an earlier one.
+//! An archive is a sequence of [members](Member), one for each name. Its extended headers hold `key=value` *records*. A
+//! *comment* is a record with the key `comment`, which other programs ignore.
+//!
+//! A *backup* is an archive that `keelfs backup` has written. Besides its members, it has a [`Start`] and an [`End`],
+//! which are stored as comments. An *increment* is a backup with only the changes since an earlier one.
 
 use super::header::BLOCK_BYTES;
 use bytes::Bytes;
@@ -16,9 +18,11 @@ pub const FORMAT: u32 = 2;
 pub const START: &str = "keelfs backup ";
 /// How the comment with the [`End`] of a backup begins.
 pub const END: &str = "keelfs end ";
-/// How the comment with the exact ranges of a file's data begins. A backup stores data in [whole
-/// blocks](Content::blocks), so a file needs this comment if a hole begins or ends within a block. The offset and the
-/// length of each range follow, separated by commas.
+/// How the comment begins that lists where a file with holes has data. The offset and the length of each range follow,
+/// separated by commas.
+///
+/// A backup extends each range of data to [whole blocks](Content::blocks), with zeros from the adjacent holes. Without
+/// this comment, a restore would write these zeros as data.
 pub const PIECES: &str = "keelfs data ";
 /// An extended attribute is stored in a `key=value` record of the member's header. The key is this prefix and the name.
 pub const XATTR: &str = "SCHILY.xattr.";
@@ -38,12 +42,12 @@ pub struct Start {
     pub entry: u64,
     /// Set in an increment, which contains only the changes of the log entries after `since`, up to `entry`.
     pub since: Option<u64>,
-    /// A snapshot was saved, so the archive lacks the files that expire: snapshots leave these out. Earlier releases
-    /// ignore this field, and the fields below.
+    /// Whether a snapshot was saved. Such a backup lacks the files that expire, because snapshots leave these out.
+    /// Earlier releases ignore this field, and the fields below.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_snapshot: bool,
-    /// The disk of a stopped node was saved. The cluster may never have committed the last entries of that node, so no
-    /// increment can follow this backup.
+    /// Whether the disk of a stopped node was saved. No increment can follow such a backup: it may reflect log entries
+    /// that the cluster has never committed, and the changes after `entry` would not undo these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_disk: bool,
     /// The schedules by which the cluster takes snapshots, if the whole tree was saved.
