@@ -93,9 +93,9 @@ impl Client {
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
         let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
 
-        // The attribute `user.keelfs.expires` is read twice. The query `details`, which backups use, adds the word
-        // `inside` to the value for a temporary file, and so tells whether this is one. An ordinary read of the
-        // attribute gives only the deadline, as a plain number.
+        // Only the query `details` tells whether this is a temporary file: it appends the word `inside` to the value of
+        // `user.keelfs.expires`. But that value is meant for the copy in a backup, and is not always the deadline. So
+        // the deadline comes from an ordinary read of the same attribute.
         let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
         let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
         let is_inside = syntax::strip_inside(expires).is_some();

@@ -33,8 +33,8 @@ enum Destination {
 }
 
 impl Client {
-    /// Follow all links in a path, if that leads to a file of the tree. Otherwise follow only the links before the last
-    /// name. So if the last name is a link that dangles or leads out of the tree, the result is the path of that link.
+    /// The path of the file to which `path` leads, with all links followed. If the last name is a link that dangles or
+    /// cannot be followed, the result is the path of that link instead.
     pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -46,6 +46,7 @@ impl Client {
                 }
             }
         }
+        // The path leads to no file of the tree, so leave its last name as it is.
         self.real_directory(path).await
     }
 
@@ -59,15 +60,17 @@ impl Client {
 
     /// Follow all links in a path. The result has no links, and need not exist.
     pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
-        // Most paths have no links, which one query shows.
-        match self.resolve(path).await {
-            Ok(found) if found.kind == FileKind::Symlink => {}
+        // Most paths have no links. One query for the whole path shows that, and saves the walk name by name.
+        let may_have_links = match self.resolve(path).await {
+            Ok(found) => found.kind == FileKind::Symlink,
             // A node follows no links, so it also gives this refusal if a name before the last one is a link.
-            Err(Failure::Refused(Refusal::NotDirectory)) => {}
-            // The node has met no link, up to the end of the path or up to a name that it has refused, such as a
-            // missing one.
-            Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
+            Err(Failure::Refused(Refusal::NotDirectory)) => true,
+            // The node has met no link before the name that it has refused, such as a missing one.
+            Err(Failure::Refused(_)) => false,
             Err(failure) => return Err(failure.into()),
+        };
+        if !may_have_links {
+            return Ok(path.clone());
         }
         self.follow_from(TreePath::root(), path.as_bytes()).await
     }

@@ -19,7 +19,7 @@ use tokio::time::timeout_at;
 use uuid::Uuid;
 
 /// The probe does not wait long for a node whose machine is off, because every subcommand would lose that time. If the
-/// first answer has taken the time `t`, the probe ends at `2 * t` plus this margin.
+/// first answer has taken the time `t`, the other nodes get another `t`, and this margin.
 const OTHERS_TIME: Duration = Duration::from_millis(100);
 /// How long each node may take to show whether it accepts this client.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub struct Chosen {
 }
 
 /// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: no node has
-/// answered, but one may be running and slow.
+/// answered, but one may be running and slow. The caller then decides whether to wait for that node.
 ///
 /// Fails before the deadline if waiting does not help: if the nodes belong to unrelated clusters, if none is running,
 /// or if all running nodes refuse this client.
@@ -47,7 +47,7 @@ pub async fn choose_cluster(
     keys: Option<&Keys>,
     deadline: Instant,
 ) -> Result<Option<Chosen>> {
-    let give_up = deadline.min(Instant::now() + RESTART_TIMEOUT);
+    let restart_deadline = deadline.min(Instant::now() + RESTART_TIMEOUT);
     loop {
         let probe = ClusterProbe::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
         if let Some((cluster, warning)) = probe.choose()? {
@@ -56,7 +56,8 @@ pub async fn choose_cluster(
             let client = Client::with_keys(usable, cluster, keys.cloned())?;
             return Ok(Some(Chosen { cluster, client, warning }));
         }
-        // A silent node may still accept this client, even if another node has refused it.
+        // No node has told its cluster. A refusal by one node is no error yet while another node is silent, because the
+        // silent node may still accept this client.
         if probe.has_silent {
             return Ok(None);
         }
@@ -66,7 +67,7 @@ pub async fn choose_cluster(
 
         // No node listens, but one may be restarting. Try again if there is time for the pause, and as much again for
         // a response.
-        if Instant::now() + 2 * RETRY_INTERVAL >= give_up {
+        if Instant::now() + 2 * RETRY_INTERVAL >= restart_deadline {
             return Err(no_response(nodes));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

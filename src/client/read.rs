@@ -46,8 +46,8 @@ pub struct Reader {
     first: Bytes,
     /// The offset of the next chunk.
     offset: u64,
-    /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, if the inode counted as
-    /// deleted already, or if the reader comes directly from [`Client::open_inode`].
+    /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, if the file was removed
+    /// before it could be kept, or if the reader comes directly from [`Client::open_inode`].
     _in_use: Option<InUse>,
 }
 
@@ -107,8 +107,8 @@ impl Client {
             check_is_file(&file)?;
             let mut in_use = None;
             if file.size > FIRST_BYTES.into() {
-                // The file needs further reads, and must survive a removal until then. So count it as open. Only a
-                // session can have open files, so first make sure that there is one.
+                // The file takes several reads, and another client may remove it between them. The cluster keeps a
+                // removed file while a session has it open. So make sure that there is a session, and open the file.
                 self.proxy.session(self.deadline()).await?;
                 in_use = self.proxy.keep_open(file.ino);
             }

@@ -59,8 +59,8 @@ impl Client {
 /// The text for [`Schedule::failure`].
 fn reason(shortage: Shortage) -> String {
     match shortage {
-        // The past tense, because the schedule keeps this reason until its next run, also if the disks have space
-        // again.
+        // The schedule keeps this failure until its next run, even if the disks have space again. So this text is in
+        // the past tense, unlike the one that `to_string` gives.
         Shortage::Disks => "the disks were full".into(),
         other => other.to_string(),
     }

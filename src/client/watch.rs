@@ -93,8 +93,8 @@ impl WatchOptions {
 pub struct Watcher {
     client: Client,
     path: TreePath,
-    /// The same path as the nodes expect it: the root is the empty string instead of `/`.
-    top: Bytes,
+    /// `path` as the nodes expect it: the root is the empty string instead of `/`.
+    wire_path: Bytes,
     /// The last log entry whose events have been fetched.
     through: LogIndex,
     /// The events of [`WatchOptions::initial`], until they are returned.
@@ -124,14 +124,15 @@ impl Client {
         if path.as_bytes().len() > PATH_BYTES_MAX {
             return Err(Error::new(ErrorKind::InvalidInput, format!("its path has more than {PATH_BYTES_MAX} bytes")));
         }
-        let top = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
+        let wire_path = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
 
         // Find the entry after which the watcher begins, and the events that it returns before those of later entries.
         let (through, initial) = match start {
-            Start::Now => (self.events(&top, None).await?.through, Vec::new()),
+            Start::Now => (self.events(&wire_path, None).await?.through, Vec::new()),
             Start::Since(index) => (LogIndex(index), Vec::new()),
             Start::Initial => {
-                // List a view, so that the listing is the tree as of exactly one entry.
+                // The listing must be the tree as of exactly one entry. So it uses a client that answers from a view:
+                // the state at the index `view.at()`.
                 let path = &path;
                 let list = |client: Client, view: Arc<View>| async move {
                     let events = client.initial_events(path, view.at()).await?;
@@ -140,15 +141,15 @@ impl Client {
                 self.at_one_moment(list).await?
             }
         };
-        Ok(Watcher { client: self.clone(), path, top, through, initial })
+        Ok(Watcher { client: self.clone(), path, wire_path, through, initial })
     }
 
     /// Ask a node for the events that follow the entry `after`. With `None`, the answer has no events, and only tells
     /// the index of the newest entry.
-    async fn events(&self, top: &Bytes, after: Option<LogIndex>) -> Result<Events> {
-        // The node leaves out the events of one session. No session has the number 0, so this leaves out none.
+    async fn events(&self, wire_path: &Bytes, after: Option<LogIndex>) -> Result<Events> {
+        // A request can name a session whose events it does not want. A watcher wants all, and no session has the id 0.
         let except = SessionId(0);
-        match Box::pin(self.proxy.nodes().events(top, after, except, self.deadline())).await {
+        match Box::pin(self.proxy.nodes().events(wire_path, after, except, self.deadline())).await {
             Ok(Ok(events)) => Ok(events),
             Ok(Err(Gap::Gone { oldest: LogIndex(oldest) })) => Err(Error::new(
                 ErrorKind::HistoryGone { oldest },
@@ -160,6 +161,7 @@ impl Client {
                 ErrorKind::InvalidInput,
                 format!("the log ends at entry {newest}; is the index of another cluster?"),
             )),
+            // If the cluster is too old to have events, the error names the nodes to upgrade.
             Err(failure) => Err(self.name_old_nodes(failure.into()).await),
         }
     }
@@ -218,8 +220,9 @@ impl Watcher {
         Ok(events)
     }
 
-    /// The index of the last log entry whose events have been returned. The events of [`WatchOptions::initial`] have
-    /// this index too, but are returned only by the first call of [`Watcher::next`].
+    /// The index of the last log entry whose events have been returned. Before the first call of [`Watcher::next`], it
+    /// is the index after which the watcher begins, even if the events of [`WatchOptions::initial`], which have that
+    /// index, are still to be returned.
     pub fn index(&self) -> u64 {
         self.through.0
     }
@@ -230,7 +233,7 @@ impl Watcher {
 
     /// Send one request. If nothing changes, it returns without events after a second or two.
     async fn poll(&mut self) -> Result<Vec<Event>> {
-        let found = self.client.events(&self.top, Some(self.through)).await;
+        let found = self.client.events(&self.wire_path, Some(self.through)).await;
         let Events { events, through } = found.map_err(|error| error.during("watch", &self.path))?;
         self.through = through;
         Ok(events.into_iter().map(|event| self.convert(event)).collect())
@@ -239,7 +242,7 @@ impl Watcher {
     /// Convert an event from a node. Its paths are relative to the watched path, so that path is put in front of them.
     fn convert(&self, event: fs::Event) -> Event {
         // A relative path begins with a slash, or is empty for the watched path itself.
-        let whole = |relative: &[u8]| match [&self.top, relative].concat() {
+        let whole = |relative: &[u8]| match [&self.wire_path, relative].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),
         };

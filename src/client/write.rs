@@ -257,9 +257,9 @@ impl Client {
     async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {
         let WriteTarget { location, expected, expiry, mode } = to;
 
-        // If many tasks swap one file, all but one must fail. So a write that expects an existing version waits for
-        // this client's earlier writes to the file. If it `has_followed` such a write, the version may be outdated,
-        // which a query can show without a log entry. `_turn` keeps later writes waiting until this function returns.
+        // If many tasks of this client expect the same version of one file, all but one must fail, and each refused
+        // command would cost a log entry. So these writes take turns. A write that has waited for another one first
+        // checks the version with a query, which costs no entry. `_turn` is held until this function returns.
         let mut _turn = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected {
             let turn = self.queues.wait_for_turn(&location).await;
@@ -336,8 +336,8 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
 
     let result = fill_and_put(client, &hidden, source, to, old).await;
     if result.is_err() {
-        // Report the first failure. If the hidden file cannot be removed now, it expires, unless `rename` has already
-        // cleared its expiry.
+        // Remove the hidden file, but report the failure of the write, and not that of the removal. A hidden file that
+        // stays will expire, unless `replace_by_rename` has already cleared its expiry.
         let _ = client.run(Command::Unlink { parent, name: hidden.location.name, expected: Some(ino) }).await;
     }
     result
@@ -382,8 +382,8 @@ async fn share(client: &Client, to: Ino, from: Ino) -> Result {
         client.execute::<Copied>(command, Bytes::new())
     };
     for _ in 0..ATTEMPTS {
-        // One command shares all of a file, unless the file has thousands of extents. It replies how many bytes it has
-        // shared.
+        // `CopyRange` replies how many bytes it has shared: all of the file, unless the file has thousands of extents.
+        // One command sees only one version, so if it suffices, the version needs no check.
         let before = client.ask(ask::attributes(from)).await?;
         let Copied(mut end) = copy(0).await?;
         if end >= before.size {
@@ -433,7 +433,8 @@ async fn replace_by_rename(
     to: &WriteTarget,
     old: Option<Attributes>,
 ) -> Result<Attributes, Failure> {
-    // With this attribute on the hidden file, the cluster refuses its rename unless the target has that version.
+    // A rename has no field for an expected version. `SetReplaceIf` stores the version in the hidden file, and the
+    // cluster then refuses to rename that file over a target with another version.
     if let Expected::Version(version) = to.expected {
         client.run(Command::SetReplaceIf { ino: hidden.ino, version: Some(version) }).await?;
     }
@@ -446,8 +447,8 @@ async fn replace_by_rename(
             Err(failure) => Err(failure),
         };
         match result {
-            // Another client has replaced or removed the target, or the hidden file. Only in the first case can another
-            // attempt succeed. So look up the hidden file, which ends the loop with an error if it is gone.
+            // Another client has replaced or removed either the target or the hidden file. A changed target needs only
+            // another attempt. But without the hidden file no attempt can succeed, so fail if its lookup fails.
             Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => {
                 client.ask(ask::lookup(hidden.location.parent, hidden.location.name.clone())).await?;
             }
