@@ -1,9 +1,9 @@
 //! Machines tell each other of their shutdown by *notices*: sessions with a known label.
 //!
 //! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
-//! So a machine that is about to stop node 2 opens a session with the label `keel2, process 7, shutdown of node 2`. The
-//! last part of a label is the session's *purpose*. While that session exists, the other machines do not count on node
-//! 2.
+//! So a machine announces each phase of its shutdown by opening a session. For example, while a session with the label
+//! `keel2, process 7, shutdown of node 2` exists, the other machines do not count on node 2. A label has the form
+//! `HOST, process PID, PURPOSE`, and its *purpose* says which [`Notice`] it is.
 //!
 //! A notice is an ordinary session, so all releases can store it, and the notice of a machine that fails expires.
 
@@ -32,17 +32,17 @@ impl Notice {
         }
     }
 
-    /// The notice in the label of a session, if it is one. A label is `HOST, process PID, PURPOSE`.
+    /// The notice in the label of a session, if it is one.
     ///
-    /// If the client has a scoped certificate, the label gets a further field, `key SERIAL`. No node is read from such
-    /// a label, so that client can only announce the shutdown of its mounts.
+    /// If a client has a scoped certificate, the cluster appends the field `key SERIAL` to the client's label. Such a
+    /// label gives at most `Mounts(None)`, so a scoped client cannot make a node count as stopping.
     pub fn parse(label: &str) -> Option<Notice> {
         let fields: Vec<&str> = label.split(", ").collect();
         let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
         match fields[..] {
-            // The last field is `node ID`, or else `key SERIAL`, which gives `Mounts(None)`.
+            // `shutdown of mounts` with one more field. `node ID` names the node, and `key SERIAL` names none.
             [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
-            // No field follows, or both do: `node ID, key SERIAL`.
+            // `shutdown of mounts` alone, or with the two fields `node ID, key SERIAL` of a scoped client.
             [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
             [_host, _process, purpose] => id_after(OF_NODE, purpose).map(Notice::Node),
             _ => None,

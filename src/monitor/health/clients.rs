@@ -61,9 +61,9 @@ fn client_report(ClientActivity { session, label, kind, load }: &ClientActivity,
     let (machine, purpose) = parts_of(label);
     let (release, options) = match kind {
         ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
-        // The cluster accepts reports of releases, but this mount has sent none. So the mount is too old for that.
+        // The mount has not reported its release, although the cluster could store that. Only old mounts omit it.
         ClientKind::OldMount => (Some(UNREPORTED_RELEASE), None),
-        // An `UnknownMount` could not report its release, because not all nodes are upgraded yet.
+        // An `UnknownMount` may be of any release: the cluster cannot store releases until all nodes are upgraded.
         ClientKind::UnknownMount | ClientKind::Other => (None, None),
     };
     ClientReport {

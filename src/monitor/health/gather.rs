@@ -61,8 +61,11 @@ pub async fn gather_members(
     (reports, metrics)
 }
 
-/// The data nodes for which witnesses must keep data, because these nodes store no new data now. Empty if the remaining
-/// data nodes are a majority of the voters: they then confirm each change without a witness.
+/// The voting data nodes for which witnesses must keep data.
+///
+/// A witness frees data only once the data nodes that store it are a majority of the voters. A data node is *away* if
+/// it stores no new data now. If the other data nodes are still a majority, witnesses keep nothing for the nodes that
+/// are away, and the result is empty.
 fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
     let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
     let data_nodes = voters().filter(|report| report.witness.is_none());
@@ -121,8 +124,8 @@ async fn ask_node(
     let has_complete_status = report.pid.is_some();
     report.lacks_metrics = has_complete_status && metrics.is_none();
 
-    // The metrics only count the lost changes and the programs that were hit; the details need queries. Each query
-    // would show up in the node's rate of reads, so it is made only if the count is not zero.
+    // The metrics only count the lost changes, and the programs that were fenced, stranded or restarted. The details
+    // need queries. A query would show up in the node's rate of reads, so it is made only if a count is not zero.
     let text = metrics.as_deref().unwrap_or_default();
     let has_some = |series| value(text, series) > Some(0.0);
     if [names::FENCED_PROGRAMS, names::STRANDED_PROGRAMS, names::RESTARTED_PROGRAMS].into_iter().any(has_some) {
@@ -165,15 +168,17 @@ fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
     of_member(leaders_metrics, names::MEMBER_SILENT_SECONDS, member)
 }
 
-/// Ask a node for its status. The status page runs inside a node, and asks that node directly, because a node may be
-/// unable to connect to its own address.
+/// Ask a node for its status.
 async fn status_of(
     client: &ClusterClient,
     id: NodeId,
     address: SocketAddr,
     deadline: Instant,
 ) -> Result<NodeStatus, String> {
-    if client.node() == Some(id) {
+    // The status page runs inside a node, which may be unable to connect to its own address. `Client::status` reaches
+    // that node without a connection.
+    let is_in_this_process = client.node() == Some(id);
+    if is_in_this_process {
         client.status(deadline).await.map_err(|why| why.to_string())
     } else {
         client.status_of(address, deadline).await.map_err(|why| without_number(&why))

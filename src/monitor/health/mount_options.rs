@@ -8,7 +8,8 @@ use super::problem::Problem;
 use std::collections::BTreeMap;
 
 /// Each compared option, with its opposites. A mount that has an opposite, such as `soft` for `hard`, lacks the option
-/// on purpose, and is not reported.
+/// on purpose, and is not reported. The opposite `snapshots` stands for that option with any value, as in
+/// `snapshots=off`.
 const COMPARED: [(&str, &[&str]); 4] = [
     ("write-behind", &["ro", "sync", "dirsync", "consistency=local", "consistency=quorum"]),
     ("snapshots=root", &["snapshots"]),
@@ -35,17 +36,19 @@ fn has(options: &str, wanted: &str) -> bool {
     options.split(',').any(|option| option == wanted || option.split('=').next() == Some(wanted))
 }
 
-/// The command that adds the `lacking` options, which `others` has. Mounts do not report whether they were set up with
-/// `--containers`. But if `restart` is lacking, and the other mounts have `write-behind` as well, that flag is the
-/// likely source of their options, and the command uses the flag.
+/// The shell command that gives a machine the `lacking` options. `others` lists the options of the other mounts.
+///
+/// If the other machines were set up with `--containers`, the command uses that flag too. Mounts do not report the
+/// flag, so it is guessed from two options that it sets: the other mounts have both `write-behind` and `restart`, and
+/// this machine lacks `restart`.
 pub(crate) fn adding_command(lacking: &[&str], others: &str) -> String {
     let lacks_containers = lacking.contains(&"restart") && has(others, "write-behind");
     let flag = if lacks_containers { "--containers".into() } else { format!("-o {}", lacking.join(",")) };
     format!("keelfs setup {flag} && keelfs remount")
 }
 
-/// The machines whose mounts lack an option that others have. The mounts of one machine count together, because a
-/// second mount usually differs on purpose.
+/// The machines that lack an option which another machine has. A machine has an option if any of its mounts has it,
+/// because a second mount usually differs on purpose.
 pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
     // The options of all mounts of each machine, as one list.
     let mut machines: BTreeMap<&str, String> = BTreeMap::new();
@@ -66,8 +69,8 @@ pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
         }
     }
     let what = format!("the mount options differ: {}", differences.join(", and "));
-    // The advice has a condition, because on a machine that was set up by hand, `keelfs setup` would create a second
-    // cluster.
+    // On a machine that was set up by hand, `keelfs setup` would create a second cluster. So the advice says where the
+    // commands may be run.
     let advice = format!(
         "unless that is intended, add them to the mount. Only where `keelfs setup` has made the mount, run {}",
         commands.join(", and ")

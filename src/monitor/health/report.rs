@@ -87,7 +87,7 @@ pub struct NodeReport {
     pub lacks_metrics: bool,
     /// The version of the node's program.
     pub version: Option<String>,
-    /// The mount point beside the node.
+    /// The mount point of the node's own mount, which `keelfs serve --mount` starts.
     pub mount: Option<PathBuf>,
     /// Why that mount does not work.
     pub mount_failure: Option<String>,
@@ -144,12 +144,13 @@ impl NodeReport {
             Ok(status) => (Some(status), None),
             Err(why) => (None, Some(why)),
         };
-        // Every client gets some fields of the replica's status, such as the role.
-        let replica = status.as_ref().map(|status| &status.replica);
-        // A client whose certificate is scoped to one directory gets zeros in the other fields. No process has the id
-        // 0, so that id shows such a status. The report then has `None` instead of the zeros.
+        // A client with a scoped certificate gets an incomplete status, in which the node has zeroed many fields, among
+        // them `pid`. No process has the id 0, so `pid` tells whether the status is complete. Below, those fields are
+        // read only from a complete status, so that the report has `None` instead of a false zero.
         let complete = status.as_ref().filter(|status| status.pid != 0);
         let complete_replica = complete.map(|status| &status.replica);
+        // For the fields that every client gets, such as the role.
+        let replica = status.as_ref().map(|status| &status.replica);
         NodeReport {
             id,
             address,
@@ -238,7 +239,8 @@ impl NodeReport {
         self.catch_up.as_ref().map(catching_up::describe)
     }
 
-    /// Whether the node must catch up before it can store new changes.
+    /// Whether the node does not keep up with the leader. That includes every node that the leader reports as not
+    /// [ready](Self::ready), even if the cause is a full disk or a lost connection.
     pub fn is_behind(&self) -> bool {
         let lacks_many_entries = self.lag.is_some_and(|lag| lag >= LAG_ENTRIES);
         self.ready == Some(false) || self.catch_up.is_some() || lacks_many_entries

@@ -77,9 +77,9 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// A warning that snapshots keep space that the cluster will not free by itself. It is meant for a full disk, but
-    /// this function does not look at the disks. It names the spared snapshots with their sizes. Manual snapshots are
-    /// only mentioned, because the metrics do not give their sizes.
+    /// A warning that snapshots keep space that the cluster will not free by itself. The caller shows the warning only
+    /// if a disk is short of space. It names the spared snapshots with their sizes. Manual snapshots are only
+    /// mentioned, because the metrics do not give their sizes.
     pub fn kept_space(&self) -> Option<Problem> {
         // Freeing less than the body of one large write would not help.
         let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;
@@ -104,7 +104,8 @@ impl SnapshotsReport {
     pub(super) fn early_deletion(&self, now: SystemTime) -> Option<Problem> {
         let EarlyDeletion { full, seconds } = self.early_deletion.as_ref()?;
         let time = UNIX_EPOCH.checked_add(Duration::from_secs(*seconds))?;
-        // After a clock was corrected, the time may be in the future.
+        // If a wrong clock has dated the deletion, `time` may be far in the future. The report must not last until
+        // then, so a time far ahead is ignored like one long ago.
         let distance = now.duration_since(time).unwrap_or_else(|ahead| ahead.duration());
         if distance >= NOTICE_TIME {
             return None;

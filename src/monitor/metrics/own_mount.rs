@@ -21,7 +21,7 @@ pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answer
 pub(crate) enum OwnMount {
     /// The mount has failed, for this reason.
     Down(String),
-    /// This process serves the mount, unless it hangs.
+    /// The mount has a running process, which may work or hang.
     Served(MountProcess),
     /// Somebody else has mounted the directory.
     Foreign,
@@ -54,12 +54,12 @@ pub(crate) fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'sta
     CHECK.get_or_init(|| Box::new(check));
 }
 
-/// Write whether the mount is down, and why. `log_end` is the index of the last entry that the node's log had when the
-/// node started; `hangs` uses it to ignore the sessions of earlier mounts.
-pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
+/// Write whether the mount is down, and why. `log_end_at_start` is the index of the last entry that the node's log had
+/// when the node started.
+pub fn write(writer: &mut Writer, state: &State, log_end_at_start: LogIndex) -> Result {
     let failure = match CHECK.get().map(|check| check()) {
         Some(OwnMount::Down(why)) => Some(why),
-        Some(OwnMount::Served(process)) if hangs(process, state, log_end) => Some(MOUNT_IS_SILENT.into()),
+        Some(OwnMount::Served(process)) if hangs(process, state, log_end_at_start) => Some(MOUNT_IS_SILENT.into()),
         // The mount works, or is foreign, or this node has no mount.
         _ => None,
     };
@@ -67,7 +67,7 @@ pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
 }
 
 /// Whether the mount has stopped renewing its session, or has not replaced a session that has ended.
-fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
+fn hangs(process: MountProcess, state: &State, log_end_at_start: LogIndex) -> bool {
     let mut last_seen = LAST_SEEN.lock();
     let seen = last_seen.as_ref().filter(|seen| seen.pid == process.pid);
     let had_session = seen.is_some();
@@ -75,11 +75,12 @@ fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
         Some(seen) => seen.label_start.clone(),
         None => session_label(process.pid, "mount "),
     };
-    // Before a power failure, another mount may have had the same process id, and its session may still exist. The id
-    // of a session is the log index at which it was opened. So if this node has started the mount, only sessions beyond
-    // the node's `log_end` can be the mount's. A mount that is older than the node may have opened its session at any
-    // index, so all sessions are searched for it.
-    let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end.0) };
+
+    // The label alone can match the session of an earlier mount: after a power failure, that session may still exist,
+    // and the new mount may get the same process id. The id of a session tells the two apart, because it is the log
+    // index at which the session was opened. A mount that this node has started has opened its sessions after the
+    // node's start. For a mount that is older than the node, no such limit is known.
+    let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end_at_start.0) };
     let Some(session) = newest_session(state, &label_start, after) else {
         // A mount that never had a session is only unused. One that had a session should have opened a new one.
         return had_session;

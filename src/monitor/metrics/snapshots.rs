@@ -53,8 +53,7 @@ impl Sizes {
 
 pub fn write(writer: &mut Writer, replica: &Replica, cache: &Sizes) -> Result {
     let state = replica.state();
-    // This lists the snapshots that contain one directory at or below another, the oldest first. With the root for
-    // both directories, these are all snapshots.
+    // The snapshots that contain the root directory are all snapshots. The oldest comes first.
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
     let SizeCount { sizes, spared_bytes, .. } = cache.current(replica);
@@ -109,13 +108,16 @@ fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterT
         return schedule.failure.is_some();
     }
 
-    // The state records `Shortage::Disks` in two cases: the last run has failed, or it succeeded and older snapshots
-    // were deleted early since. A failed run shows by two signs together: the newest snapshot is older than the
-    // schedule's interval, and the next run is a retry, and so is near.
+    // `Shortage::Disks` does not prove a failed run: the state also records it if the run has succeeded, and snapshots
+    // of the schedule were deleted early since. A failed run leaves two signs, of which neither suffices alone:
+    //
+    // * The newest snapshot is older than the schedule's interval. But a run that finds the tree unchanged also takes
+    //   no snapshot.
+    // * The next run is near, because it is a retry. But a regular run may be near too.
     let taken =
         newest.and_then(|snapshot| UNIX_EPOCH.checked_add(Duration::from_secs(snapshot.time.seconds.max(0) as u64)));
     let age = taken.and_then(|time| time.elapsed().ok());
-    // There is no age if the schedule has no snapshot, or if the snapshot's time lies in the future of this clock.
+    // Without an age, no snapshot shows a recent success: the schedule has none, or its time is ahead of this clock.
     let is_overdue = age.is_none_or(|age| age >= Duration::from_nanos(schedule.every_ns));
     let is_retry_near = Duration::from_nanos(schedule.next.0.saturating_sub(now.0)) <= RETRY_TIME;
     is_overdue && is_retry_near
