@@ -90,7 +90,8 @@ impl Client {
         }
     }
 
-    /// A client with the same connections and another session.
+    /// A client that shares the connections, but not the session. Closing either client's session leaves the other's
+    /// open.
     pub(super) fn sibling(&self) -> Client {
         Client { proxy: self.proxy.sibling(), ..self.clone() }
     }
@@ -103,8 +104,8 @@ impl Client {
         }
     }
 
-    /// The current session, with this client's credentials and timeout. Commands that are sent with the result are
-    /// executed in that session or not at all, whereas [`Client::submit`] may move on to a new session.
+    /// A [`Sender`] for the current session, with this client's credentials and timeout. A command that is sent through
+    /// the `Sender` is executed in that session or not at all, whereas [`Client::submit`] may move on to a new session.
     pub(super) async fn sender(&self) -> Result<Sender, Failure> {
         let session = Box::pin(self.proxy.session(self.deadline())).await?;
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
@@ -131,12 +132,16 @@ impl Client {
         typed(self.query(ask.query).await?)
     }
 
-    /// Ask the nearest node, however old its state is.
+    /// As [`Client::ask`], but the node that this client is connected to answers from the state that it has, without
+    /// asking the leader. The answer may be outdated. This ignores the client's view.
     pub(crate) async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(Box::pin(self.proxy.peek(ask.query, self.deadline())).await?)
     }
 
-    // The proxy's futures are boxed: they are large, and each operation would contain them several times.
+    /// Send a query to the view if this client has one, and otherwise to the current state.
+    ///
+    /// Here and in the other calls, the proxy's future is boxed: it is large, and the future of an operation by path
+    /// would contain it several times.
     async fn query(&self, query: Query) -> Result<Answer, Failure> {
         match &self.view {
             Some(view) => Box::pin(view.query(query, self.deadline())).await,
@@ -157,8 +162,8 @@ impl Client {
     /// Execute a command, and return its reply.
     pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
         match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
-            // `Damaged` means that stored data or a response was unreadable. A command reads no stored data, so here it
-            // was the response. The command may therefore have been executed.
+            // `Damaged` has two causes: stored data was unreadable, or a node's response was. A command reads no stored
+            // data, so the response was unreadable, and it is unknown whether the command was executed.
             Err(Failure::Damaged(_)) => Err(Failure::Unknown),
             reply => reply,
         }
@@ -169,8 +174,8 @@ impl Client {
         if self.root == Ino::ROOT {
             return self.ask(ask::resolve(path.as_bytes())).await;
         }
-        // This client reads a snapshot, but the query above begins at the root of the live tree. So look up one name
-        // after the other. A snapshot does not change between these steps.
+        // This client's paths begin in a snapshot, whereas the query `resolve` always begins at `Ino::ROOT`. So look up
+        // one name after the other. A snapshot does not change between these steps.
         let mut found = self.ask(ask::attributes(self.root)).await?;
         for part in path.as_bytes().split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
             let name = Name::new(part).or(Err(Refusal::Invalid))?;
@@ -211,8 +216,8 @@ impl Client {
         }
     }
 
-    /// The directory and the name of a path that is to be created or removed. Only the live tree can be changed, so
-    /// this is not for a client whose [`root`](Client::root) is in a snapshot.
+    /// The directory and the name of a path that is to be created or removed. A snapshot cannot be changed, so this is
+    /// not for a client whose [`root`](Client::root) is in a snapshot.
     pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
         if parent.is_root() {

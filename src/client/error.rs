@@ -17,9 +17,11 @@ pub struct Error {
     /// What has failed, such as `write /a`. Empty if `why` says it.
     what: String,
     why: String,
-    /// Whether the error comes from a call to the cluster, and not from a check in this client.
+    /// Whether the error comes from a call to the cluster, and not from a check in this client. Both can find an
+    /// argument invalid, and [`Error::is_usage`] must tell the two cases apart.
     is_of_call: bool,
-    /// Set if a certificate was refused because of its dates.
+    /// Set if a certificate was refused because it has expired, or is not valid yet. The cause may be a wrong clock,
+    /// so a mount that starts can decide to wait and try again.
     pub(crate) date_error: Option<DateError>,
 }
 
@@ -35,8 +37,8 @@ pub enum ErrorKind {
     VersionMismatch {
         /// The version that the file has; 0 if it does not exist.
         ///
-        /// Even a write that expects version 0 can get 0 here. Such a write fails because the file exists, and the
-        /// version is looked up afterwards. By then, the file may have been removed.
+        /// A write that expects version 0 demands that the file does not exist. Even such a write can get 0 here: it
+        /// fails because the file exists, and somebody removes the file before this client has looked up its version.
         current: u64,
     },
     /// The file changed while it was read. The bytes that were returned so far are the beginning of the older version.
@@ -105,7 +107,8 @@ impl Error {
         Error::from(failure.clone()).during(action, on)
     }
 
-    /// Whether this client has found an argument invalid by itself, without a refusal from the cluster.
+    /// Whether this client has found an argument invalid by itself, without a refusal from the cluster. A subcommand
+    /// then ends with the exit code for wrong usage.
     pub(crate) fn is_usage(&self) -> bool {
         self.kind == ErrorKind::InvalidInput && !self.is_of_call
     }
@@ -164,6 +167,7 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
         Refusal::WrongKind => ErrorKind::WrongKind,
         Refusal::NotEmpty => ErrorKind::DirectoryNotEmpty,
         Refusal::NotPermitted | Refusal::ReadOnly => ErrorKind::PermissionDenied,
+        // `NoSnapshot`: no further snapshot can be made, because the disks are full or snapshots have reached a limit.
         Refusal::NoSpace | Refusal::NoSnapshot(Shortage::Disks) => ErrorKind::StorageFull,
         Refusal::QuotaExceeded | Refusal::NoSnapshot(_) => ErrorKind::QuotaExceeded,
         Refusal::Invalid | Refusal::IntoItself => ErrorKind::InvalidInput,

@@ -4,20 +4,22 @@
 //! connection, and goes on working while the cluster gives the lock to the next holder. So the holder must notice the
 //! loss, and stop, before the cluster ends its session.
 //!
-//! Each lock has a session of its own. So each lock can have its own lifetime (`ttl`), and one entry ends both the lock
-//! and the files that it has [published](Lock::publish).
+//! Each lock has a session of its own. That lets each lock have its own lifetime (`ttl`), and lets one log entry end
+//! both the lock and the files that it has [published](Lock::publish).
 //!
-//! The cluster ends a session no earlier than one lifetime after its last request arrived. The holder counts from when
-//! it *sent* the last request that was acknowledged, on a clock that includes sleep, and in sixths of the lifetime:
+//! Each command of the holder *renews* the session: the cluster ends the session no earlier than one lifetime after
+//! that command arrived. The holder does not know the time of arrival, so it counts from when it *sent* its last
+//! command that was acknowledged. Its clock keeps running while the machine is suspended. In sixths of the lifetime:
 //!
 //! | after | what happens |
 //! |---|---|
-//! | 1/6 | the holder sends the next request; with a long lifetime earlier, after [`KEEP_ALIVE_INTERVAL`] |
+//! | 1/6 | the holder renews the session; at the latest after [`KEEP_ALIVE_INTERVAL`] |
 //! | 4/6 | the lock counts as lost: the holder begins to stop |
 //! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
 //!
 //! A lock is on an inode, but clients find it by a path. If the file is removed or replaced, the next client locks
-//! another inode, and both would run at once. Such a lock is *displaced*, and counts as lost too.
+//! another inode, and the cluster does not keep the two holders apart. The first lock is then *displaced*. Its holder
+//! checks the path regularly, and counts the lock as lost once it notices that.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -46,7 +48,7 @@ use tokio_util::task::AbortOnDropHandle;
 const OWNER: LockOwner = LockOwner::Flock(0);
 const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 /// The time limits of successive tries to renew a session. The first ones are short, so that the client soon moves on
-/// from a node that does not answer.
+/// from a node that does not answer. After the last one, the list begins again.
 const TRY_TIMES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 /// The pause after a failed try of a renewal.
@@ -100,27 +102,27 @@ impl LockOptions {
 
 /// A lock that is held. Dropping it releases it in the background.
 pub struct Lock {
-    holder: Arc<LockSession>,
+    session: Arc<LockSession>,
     ino: Ino,
     token: u64,
     _renewer: Renewer,
-    /// Keeps the inode if it loses its name. Otherwise its locks would be deleted with it, and waiters would lock a new
-    /// file while this holder still runs.
+    /// Keeps the inode if it loses its name. Otherwise the cluster would delete the inode with its queue of waiters,
+    /// who would at once lock a new file at the path while this holder still runs.
     _in_use: InUse,
     /// Runs [`LockSession::keep_checking`].
     _checking: AbortOnDropHandle<()>,
 }
 
-/// The session of a lock, which the lock shares with its background tasks. Its deadlines are times since the boot.
+/// The session of a lock, which the lock shares with its background tasks. Its points in time count from the boot.
 struct LockSession {
     client: Client,
     sender: Sender,
     ttl: Duration,
     /// When the holder must have stopped, unless the session is renewed. It is zero, and so in the past, before the
     /// first renewal and after the session has ended.
-    deadline: Mutex<Duration>,
-    /// Set once the path no longer leads to the locked file: when the holder must have stopped because of that.
-    displaced: Mutex<Option<Duration>>,
+    stop_by: Mutex<Duration>,
+    /// When the holder must have stopped because the lock is displaced. `None`: no displacement has been noticed.
+    displaced_stop_by: Mutex<Option<Duration>>,
     /// The published files, with their contents.
     published: Mutex<BTreeMap<PathBuf, Bytes>>,
 }
@@ -212,41 +214,43 @@ impl Client {
         has_queued: &mut bool,
     ) -> Result<Option<Lock>> {
         // Open the session. On each early return, dropping the renewer ends the session, and so withdraws the request.
-        let holder = Arc::new(LockSession::open(self.sibling(), ttl).await?);
-        let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
-        let _renewer = Renewer { client: holder.client.clone(), _renewing };
-        holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(lock_error)?;
+        let session = Arc::new(LockSession::open(self.sibling(), ttl).await?);
+        let _renewing = AbortOnDropHandle::new(tokio::spawn(session.clone().keep_renewing()));
+        let _renewer = Renewer { client: session.client.clone(), _renewing };
+        let set_lifetime = Command::SetLifetime { ns: ttl.as_nanos() as u64 };
+        session.submit(set_lifetime, self.deadline()).await.map_err(lock_error)?;
 
         // Find the inode, and keep it open.
-        let found = if options.is_of_root { Some(Ino::ROOT) } else { holder.client.find_or_create(path).await? };
+        let found = if options.is_of_root { Some(Ino::ROOT) } else { session.client.find_or_create(path).await? };
         let Some(ino) = found else { return Ok(None) };
-        let Some(_in_use) = holder.client.proxy.keep_open(ino) else { return Ok(None) };
+        let Some(_in_use) = session.client.proxy.keep_open(ino) else { return Ok(None) };
 
         // Request the lock. Its *generation* is the fencing token of the latest exclusive lock on the inode.
         let mode = if options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = may_wait(until);
         let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
-        let generation = match holder.renew(request, self.deadline()).await {
+        let generation = match session.submit(request, self.deadline()).await {
             Err(Failure::Refused(Refusal::NoSuchInode)) => return Ok(None),
             Err(failure) => return Err(lock_error(failure)),
             Ok(Reply::Locked { generation }) => generation,
             // The only other reply is that the cluster has queued the request.
             Ok(_) => {
                 *has_queued = true;
-                holder.await_grant_until(ino, until).await.map_err(lock_error)?
+                session.await_grant_until(ino, until).await.map_err(lock_error)?
             }
         };
 
         // The former holder may have removed the file. Then this lock is displaced from the start.
         let Some(file) = self.find(path).await?.filter(|file| file.ino == ino) else { return Ok(None) };
         // Renew the session once more, so that the holder begins with its whole time.
-        holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(lock_error)?;
+        session.submit(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(lock_error)?;
 
-        // The token of a shared lock must be at least that of the last exclusive lock on its path. If the file is new,
-        // its generation is 0. Its version serves instead, which is above the tokens of earlier files at the path.
+        // The token of a shared lock must be at least that of the last exclusive lock on its path. The generation does
+        // not ensure that: if a new file has replaced the one that was locked, its generation is 0. But tokens and
+        // versions both follow the log index, so the new file's version is above the tokens of the replaced file.
         let token = if options.is_shared { generation.max(file.version.0) } else { generation };
-        let _checking = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_checking(path.clone(), ino)));
-        Ok(Some(Lock { holder, ino, token, _renewer, _in_use, _checking }))
+        let _checking = AbortOnDropHandle::new(tokio::spawn(session.clone().keep_checking(path.clone(), ino)));
+        Ok(Some(Lock { session, ino, token, _renewer, _in_use, _checking }))
     }
 
     /// The file at a path, or a new one. `None`: somebody else is creating or removing it.
@@ -279,14 +283,14 @@ impl LockSession {
             client,
             sender,
             ttl,
-            deadline: Mutex::default(),
-            displaced: Mutex::default(),
+            stop_by: Mutex::default(),
+            displaced_stop_by: Mutex::default(),
             published: Mutex::default(),
         })
     }
 
-    /// Execute a command in the session. Any command renews the session, so its success moves the holder's deadline.
-    async fn renew(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
+    /// Execute a command in the session. Any command renews the session, so its success postpones `stop_by`.
+    async fn submit(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
         let Sender { session, credentials, .. } = self.sender;
         let sent = since_boot();
         let reply = Box::pin(self.client.proxy.submit_within(session, credentials, command, Bytes::new(), until)).await;
@@ -295,10 +299,10 @@ impl LockSession {
         // and so keeps working after the cluster has ended its session.
         let ttl =
             if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
-        let mut deadline = self.deadline.lock();
+        let mut stop_by = self.stop_by.lock();
         match reply {
-            Ok(_) => *deadline = deadline.max(sent + ttl * 5 / 6),
-            Err(Failure::Refused(Refusal::SessionEnded)) => *deadline = Duration::ZERO,
+            Ok(_) => *stop_by = stop_by.max(sent + ttl * 5 / 6),
+            Err(Failure::Refused(Refusal::SessionEnded)) => *stop_by = Duration::ZERO,
             Err(_) => {}
         }
         reply
@@ -309,7 +313,7 @@ impl LockSession {
         loop {
             sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
             for time_limit in TRY_TIMES.into_iter().cycle() {
-                match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time_limit).await {
+                match self.submit(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time_limit).await {
                     Ok(_) => break,
                     Err(Failure::Refused(Refusal::SessionEnded)) => return,
                     Err(_) => sleep(RENEWAL_PAUSE).await,
@@ -318,7 +322,8 @@ impl LockSession {
         }
     }
 
-    /// Check the path regularly until the lock is displaced, and then set the time by which the holder must stop.
+    /// Check the path regularly until the lock is displaced, and then set the time by which the holder must stop. Each
+    /// check that finds the locked file in place also restores the published files.
     async fn keep_checking(self: Arc<Self>, path: TreePath, ino: Ino) {
         loop {
             sleep(CHECK_EVERY).await;
@@ -329,8 +334,9 @@ impl LockSession {
                 Err(_) => {}
             }
         }
-        // A deadline that is at most a sixth of the lifetime away makes `Lock::is_lost` true at once.
-        *self.displaced.lock() = Some(since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX));
+        // The holder gets a sixth of the lifetime to stop, as after a failed renewal, or less if the lifetime is long.
+        // With so little time left, `Lock::is_lost` is true from now on.
+        *self.displaced_stop_by.lock() = Some(since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX));
     }
 
     /// Create the published files again that are missing, for example because a restore has replaced the content of
@@ -360,11 +366,12 @@ impl LockSession {
         let mut waiter = client.proxy.lock_waiter(self.sender.session, (ino, OWNER, WHOLE_FILE));
         let status = || ask::lock_status(ino, self.sender.session, OWNER, WHOLE_FILE);
         loop {
-            // Ask the nearest node first, which is cheap. It may be behind, so any answer but "waiting" must be
-            // confirmed.
+            // `peek` is cheap, but its answer may be outdated. An outdated "waiting" only makes this loop wait on. Any
+            // other answer would end the wait, so `ask` must confirm it.
             if client.peek(status()).await? != LockStatus::Waiting {
                 match client.ask(status()).await? {
                     LockStatus::Held { generation } => return Ok(generation),
+                    // Neither granted nor queued: the cluster has dropped the request, as it does when a session ends.
                     LockStatus::Gone => return Err(Refusal::SessionEnded.into()),
                     LockStatus::Waiting => {}
                 }
@@ -399,7 +406,7 @@ impl Lock {
     /// Create files, all or none, that are removed in the same step in which the lock ends. They replace files at their
     /// paths, and are created again if they are removed earlier.
     pub async fn publish(&self, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> Result {
-        let LockSession { client, sender, .. } = &*self.holder;
+        let LockSession { client, sender, .. } = &*self.session;
         let mut transaction = Transaction::new();
         let mut published = Vec::new();
         for (path, contents) in files {
@@ -411,13 +418,13 @@ impl Lock {
 
         transaction.validate()?;
         client.commit_as(*sender, &transaction).await?;
-        self.holder.published.lock().extend(published);
+        self.session.published.lock().extend(published);
         Ok(())
     }
 
-    /// Fail if the locked file is at this path.
+    /// Fail if the locked file is at this path. A published file would replace it, and so displace the lock.
     async fn check_is_other_file(&self, path: TreePath) -> Result {
-        match self.holder.client.find(&path).await? {
+        match self.session.client.find(&path).await? {
             Some(file) if file.ino == self.ino => {
                 Err(Error::new(ErrorKind::InvalidInput, "it is the locked file; use another path"))
             }
@@ -428,23 +435,23 @@ impl Lock {
     /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the
     /// lock ends after its ttl.
     pub async fn unlock(self) {
-        self.holder.client.proxy.close().await;
+        self.session.client.proxy.close().await;
     }
 
     /// Whether the holder has only the last sixth of the lifetime left, in which it must stop.
     pub(crate) fn is_lost(&self) -> bool {
-        self.time_left() <= self.holder.ttl / 6
+        self.time_left() <= self.session.ttl / 6
     }
 
     /// When the holder must have stopped, as a time since the boot.
     pub(crate) fn deadline(&self) -> Duration {
-        let of_session = *self.holder.deadline.lock();
-        self.holder.displaced.lock().map_or(of_session, |of_displacement| of_displacement.min(of_session))
+        let of_session = *self.session.stop_by.lock();
+        self.session.displaced_stop_by.lock().map_or(of_session, |of_displacement| of_displacement.min(of_session))
     }
 
     /// Whether the path no longer leads to the locked file.
     pub(crate) fn is_displaced(&self) -> bool {
-        self.holder.displaced.lock().is_some()
+        self.session.displaced_stop_by.lock().is_some()
     }
 
     /// A program that ran under this lock may have timed out on a change that is still on its way. That change must not
@@ -453,9 +460,9 @@ impl Lock {
     /// If the cluster does not confirm the barrier in time, abandon the session instead of releasing the lock. The
     /// session then expires, which sets a barrier too.
     pub(crate) async fn refuse_late_changes(&self) {
-        let reply = self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await;
+        let reply = self.session.submit(Command::Barrier, Instant::now() + BARRIER_TIME).await;
         if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) = reply {
-            self.holder.client.proxy.abandon();
+            self.session.client.proxy.abandon();
         }
     }
 }
@@ -466,9 +473,11 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// The error of an attempt to lock. An unknown outcome or an ended session is reported as `NoMajority`, whose text is
-/// "nothing was changed": the attempt's session is closed afterwards, so it leaves no lock, and the caller can safely
-/// try again.
+/// The error of an attempt to lock.
+///
+/// The session of a failed attempt is closed, so the attempt leaves no lock, even if the outcome of a command was
+/// unknown. The caller can safely try again, as it can if the session has ended by itself. Both cases are therefore
+/// reported as `NoMajority`, which tells the caller that nothing was changed.
 fn lock_error(failure: Failure) -> Error {
     match failure {
         Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),

@@ -37,8 +37,8 @@ impl Client {
 
     async fn list(&self, path: &TreePath) -> Result<Vec<DirEntry>> {
         let entries = self.on_file(path, |directory| self.entries(directory.ino, usize::MAX)).await?;
-        // A name that is replaced during the listing can come twice, once for each inode. The map keeps the later
-        // entry, which is the current one.
+        // Entries are listed oldest first, in pages. If a name is replaced between two pages, it can come twice: with
+        // its old inode, and later with its new one. The map keeps the later entry.
         let by_name = entries.into_iter().map(|entry| (entry.name, Metadata(entry.attributes)));
         let by_name: std::collections::BTreeMap<_, _> = by_name.collect();
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
@@ -68,7 +68,7 @@ impl Client {
             }
         }
 
-        // The loop accepts any file that exists, but the last one must be a directory.
+        // The loop skips every name that exists, even that of a regular file. `path` itself must be a directory.
         if self.resolve(path).await?.kind == FileKind::Directory {
             Ok(())
         } else {
@@ -91,7 +91,7 @@ impl Client {
         let to = TreePath::with(to_path, "create", |to| async move { self.locate(&to).await }).await?;
         // `moved` and `replaced` could demand certain inodes at the two names. Here any will do.
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
-        // `TreePath::with` only adds the path to an error here.
+        // The path is parsed already. `TreePath::with` is used only so that an error begins "cannot move FROM".
         TreePath::with(from_path, "move", |_| async { Ok(self.run(rename).await?) }).await
     }
 

@@ -22,20 +22,27 @@ struct Removal {
     name: Name,
     ino: Ino,
     kind: FileKind,
-    /// The key of the [`Listing`] that contained the name. `None` for the name with which the removal began.
-    listing: Option<u64>,
+    /// The number of the [`PendingPage`] that contained the name. `None` for the name with which the removal began.
+    page: Option<u64>,
 }
 
-/// A page of a directory, whose entries are being removed.
-struct Listing {
-    /// The directory, which is tried again after these entries.
+/// A page of a directory, whose entries are being removed. [`remove_entry`] numbers these pages.
+struct PendingPage {
+    /// The removal of the directory itself, which is tried again once these entries are gone.
     directory: Removal,
     entries_left: usize,
 }
 
+/// The result of one try to remove a name.
+enum Tried {
+    Gone,
+    /// The name is a directory that is not empty, so nothing was removed. This is the first page of its entries.
+    HasEntries(Vec<DirectoryEntry>),
+}
+
 impl Removal {
-    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, listing: Option<u64>) -> Removal {
-        Removal { parent, name, ino: attributes.ino, kind: attributes.kind, listing }
+    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, page: Option<u64>) -> Removal {
+        Removal { parent, name, ino: attributes.ino, kind: attributes.kind, page }
     }
 }
 
@@ -80,52 +87,51 @@ impl Client {
 pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
     let mut waiting = vec![Removal::new(parent, entry.clone(), None)];
     let mut running = FuturesUnordered::new();
-    let mut listings = HashMap::<u64, Listing>::new();
-    let mut last_key = 0;
+    let mut pages = HashMap::<u64, PendingPage>::new();
+    let mut last_number = 0;
     loop {
         while running.len() < AT_ONCE {
             let Some(removal) = waiting.pop() else { break };
-            running.push(async move { remove_or_list(client, &removal).await.map(|entries| (removal, entries)) });
+            running.push(async move { remove_or_list(client, &removal).await.map(|tried| (removal, tried)) });
         }
         let Some(result) = running.next().await else { return Ok(()) };
-        let (removal, entries) = result?;
+        let (removal, tried) = result?;
 
-        // The name is a directory that is not empty. Its entries go on the stack, the first one on top, and the
-        // directory waits in a new listing until they are removed.
-        if !entries.is_empty() {
-            last_key += 1;
+        // A directory's entries go on the stack, the first one on top. The directory waits until they are removed.
+        if let Tried::HasEntries(entries) = tried {
+            last_number += 1;
             let entries_left = entries.len();
-            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_key))));
-            listings.insert(last_key, Listing { directory: removal, entries_left });
+            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_number))));
+            pages.insert(last_number, PendingPage { directory: removal, entries_left });
             continue;
         }
 
-        // The name is gone. If it was the last one of its listing, its directory is tried again.
-        let Some(key) = removal.listing else { continue };
-        let Some(mut listing) = listings.remove(&key) else { continue };
-        listing.entries_left -= 1;
-        if listing.entries_left == 0 {
-            waiting.push(listing.directory);
+        // The name is gone. If it was the last one of its page, its directory is tried again. Otherwise the page stays
+        // pending.
+        let Some(number) = removal.page else { continue };
+        let Some(mut page) = pages.remove(&number) else { continue };
+        page.entries_left -= 1;
+        if page.entries_left == 0 {
+            waiting.push(page.directory);
         } else {
-            listings.insert(key, listing);
+            pages.insert(number, page);
         }
     }
 }
 
-/// Try to remove a name. An empty result means that the name is gone. If the name is a directory that is not empty,
-/// nothing is removed, and the result is the first page of its entries.
-async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry>, Failure> {
+/// Remove a name, or list its entries if it is a directory that is not empty.
+async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Tried, Failure> {
     let parent = removal.parent;
     // If the name refers to another inode by now, the cluster refuses the command as `Raced`.
     let expected = Some(removal.ino);
     if removal.kind != FileKind::Directory {
         let command = Command::Unlink { parent, name: removal.name.clone(), expected };
-        return ignore_missing(client.run(command).await).map(|()| Vec::new());
+        return ignore_missing(client.run(command).await).map(|()| Tried::Gone);
     }
     loop {
         // Always list from the start, because the entries of earlier pages have been removed.
         match client.next_page(&mut Pages::of(removal.ino)).await {
-            Ok(Some(entries)) => return Ok(entries),
+            Ok(Some(entries)) => return Ok(Tried::HasEntries(entries)),
             // The directory is empty, or already deleted.
             Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),
@@ -134,7 +140,7 @@ async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<Direct
         match client.run(command).await {
             // Somebody has created an entry since the listing.
             Err(Failure::Refused(Refusal::NotEmpty)) => {}
-            removed => return ignore_missing(removed).map(|()| Vec::new()),
+            removed => return ignore_missing(removed).map(|()| Tried::Gone),
         }
     }
 }

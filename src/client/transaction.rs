@@ -1,8 +1,9 @@
 //! Changes several files in one step.
 //!
 //! A [`Transaction`] only collects checks and changes by path, such as "if `/stock` has version 41, write `/stock` and
-//! `/sold`". [`Client::commit`] looks up the directory of each path, and passes the result to the proxy. The proxy
-//! sends the contents, and one log entry then makes all changes, or none.
+//! `/sold`". The state machine knows no paths. So [`Client::commit`] looks up the directory of each path, and turns
+//! each [`Condition`] into a [`Check`], and each [`Change`] into a [`Step`]. The proxy uploads the new contents, and
+//! one log entry then makes all changes, or none.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -245,32 +246,35 @@ impl Client {
         self.commit_as(sender, transaction).await
     }
 
-    /// Commit a validated transaction in the session of this sender.
+    /// Commit a validated transaction in the session of this sender, or not at all. A lock passes its own session, so
+    /// that the files that it publishes end with the lock.
     pub(super) async fn commit_as(&self, sender: Sender, transaction: &Transaction) -> Result<Committed> {
         let checks = try_join_all(transaction.checks.iter().map(|(path, condition)| self.to_check(path, *condition)));
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
 
-        // The proxy first stores the contents in the cluster as *pieces*, which are files without names, and enters
-        // them in each `Step::Write`. It also fills `spares`, with empty pieces whose only use is to give each changed
-        // file a version of its own.
+        // `spares`, and the `pieces` of each `Step::Write`, are left empty for the proxy to fill in. *Pieces* are files
+        // without names, in which the proxy uploads the contents. They also supply versions: each changed file needs a
+        // log index of its own as its version, and the transaction has only one index. So the further files take over
+        // the versions of pieces. *Spares* are empty pieces, which the proxy adds if there are too few for that.
         let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
-        let failure = match Box::pin(self.proxy.transact(sender, resolved, contents)).await {
+        let error = match Box::pin(self.proxy.transact(sender, resolved, contents)).await {
             Ok(Reply::Committed { index, versions }) => {
                 return Ok(Committed { index: index.0, versions: versions.iter().map(|version| version.0).collect() });
             }
             Ok(Reply::Aborted { position, why }) => return Err(transaction.refused(position as usize, why)),
+            // Others have changed the files after the upload, so the versions of the pieces were too old to be taken
+            // over. The proxy has retried with new spares until the timeout.
             Err(Failure::Refused(Refusal::Raced)) => {
                 Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
             }
-            // `Damaged` here means an unreadable reply, because a command reads no stored data. After such a reply, or
-            // an unexpected one, the outcome is unknown.
+            // The node's response was unexpected, or unreadable (`Damaged`), so the outcome is unknown.
             Ok(_) | Err(Failure::Damaged(_)) => Failure::Unknown.into(),
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
-        Err(failure.during("commit", &"the transaction"))
+        Err(error.during("commit", &"the transaction"))
     }
 
     /// Look up the directory of a path, and express the condition as the state machine needs it.
