@@ -1,13 +1,17 @@
 //! Who may use the HTTP server of a node or mount.
 //!
-//! If the server listens on a loopback address, every user of the machine may use it. A foreign web page in the browser
-//! of such a user must not. But the page's owner can make the page's host name resolve to 127.0.0.1 (DNS rebinding),
-//! and the browser then lets the page read this server. Such requests have the foreign name in their `Host` header. So
-//! a server on a loopback address accepts only `localhost` and loopback addresses in that header.
+//! If the server listens on a loopback address, only users of this machine can reach it, so a password is optional. But
+//! a foreign web page in the browser of such a user could reach it too, by *DNS rebinding*:
+//!
+//! 1. The user opens a page of `evil.example`, whose owner then makes that name resolve to 127.0.0.1.
+//! 2. The page's script sends a request to `evil.example`. It arrives here, and the script may read the response.
+//!
+//! Such a request has `evil.example` in its `Host` header. So a server on a loopback address accepts only `localhost`
+//! and loopback addresses in that header.
 //!
 //! On any other address, a password is required, unless the operator trusts the network. The connection is not
 //! encrypted. Where others can eavesdrop, the operator should put a reverse proxy with TLS in front of a loopback
-//! address.
+//! address. That proxy must send a loopback address as the `Host`.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -70,8 +74,8 @@ impl Password {
     }
 }
 
-/// The password without white space around it, and without the byte order mark that some editors add. Prometheus sends
-/// that mark as part of the password.
+/// The password without white space around it, and without the byte order mark with which some editors begin a file.
+/// The password of a request is trimmed too, because Prometheus sends such a mark from its own password file.
 fn trimmed(password: &[u8]) -> &[u8] {
     password.strip_prefix("\u{feff}".as_bytes()).unwrap_or(password).trim_ascii()
 }

@@ -43,7 +43,7 @@ pub struct Options {
     pub address: SocketAddr,
     /// A file with the password. Needed where other machines can reach the address.
     pub password: Option<PathBuf>,
-    /// Do without a password even there: the operator trusts the network.
+    /// The operator trusts the network: no password is needed, even if other machines can reach the address.
     pub trusted: bool,
 }
 
@@ -82,13 +82,14 @@ impl Server {
     }
 
     /// Answer HTTP requests until `stop` is cancelled and all connections have ended. Each request is first checked
-    /// against the access that the [`Options`] allow. A response must end within [`CONNECTION_TIME`].
+    /// against the access that the [`Options`] allow. A long response, such as a download, is cut off shortly after its
+    /// connection has lived for [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check_access));
         let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, OPEN_FILES_DIVISOR)));
         let tasks = TaskTracker::new();
         let accept = async {
-            // The semaphore is never closed.
+            // Each connection holds one permit. Acquiring one never fails, so only `stop` ends this loop.
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 match self.listener.accept().await {
                     Ok((stream, _)) => {

@@ -25,8 +25,9 @@
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | the overview, and the rates between two overviews |
 //!
-//! Whoever makes an overview asks every node directly. So it does not matter which node serves the status page, and the
-//! overview is right also while the nodes disagree.
+//! Whoever makes an overview asks every node directly, instead of relying on what one node knows of the others. So it
+//! does not matter which node serves the status page. If nodes disagree, as about who leads, the overview has the
+//! report of each.
 
 mod backups;
 mod catching_up;

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// How long lost changes and deleted snapshots are reported, for an operator who was away.
+/// How long a past event, such as a loss of changes or an early deletion of snapshots, is still shown as a problem. An
+/// operator who was away for some days should learn of it too.
 pub(super) const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// How urgent a problem is. The worst severity comes first, and so is the minimum.

@@ -3,8 +3,9 @@
 //! A voter is *ready* if it responds, can store the next change, could start again, and is not about to stop. A node
 //! that is full or far behind still votes, but a majority that depends on it commits no data.
 //!
-//! Two sources are combined. The leader says which nodes it reaches, and which are full or behind. But the leader takes
-//! a moment to notice a fault, and may run an earlier release that reports less. So each node's own report counts too.
+//! Two sources are combined. The *roster* is the list of members, and if it comes from the leader, it says which of
+//! them respond to the leader. But the leader takes a moment to notice that a node is down, and the roster says nothing
+//! about disks. So the caller has also asked each node for its own [`NodeReport`], which shows all other faults.
 
 use super::report::NodeReport;
 use crate::net::NodeId;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
     pub ready: BTreeSet<NodeId>,
-    /// The other voters, each with its fault and what to do.
+    /// The voters that are not ready, each with a text that names its fault and says what to do.
     pub unready: BTreeMap<NodeId, &'static str>,
 }
 
@@ -45,7 +46,7 @@ impl Readiness {
         self.has_majority_without(|_| false)
     }
 
-    /// Whether a majority is ready when these nodes have stopped.
+    /// Whether a majority is still ready after the nodes for which `stops` is true have stopped.
     pub fn has_majority_without(&self, stops: impl Fn(NodeId) -> bool) -> bool {
         self.ready.iter().filter(|node| !stops(**node)).count() > self.voters() / 2
     }
@@ -59,10 +60,10 @@ impl Readiness {
 
 /// Why a voter is not ready, and what to do. `None`: it is ready.
 fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static str> {
-    // `answers` is whether the node responds to the leader, and `responds` is whether it has responded to this client.
-    let is_cut_off = entry.answers == Some(false);
-    // A voter without a report, or one that fails to respond to either of the two, counts as not responding.
-    let report_if_responding = report.filter(|report| report.responds() && !is_cut_off);
+    // A voter must respond both to the leader and to this client. `answers` is `None` if the roster is not the
+    // leader's, and then only the report counts.
+    let is_cut_off_from_leader = entry.answers == Some(false);
+    let report_if_responding = report.filter(|report| report.responds() && !is_cut_off_from_leader);
     let fault = match report_if_responding {
         None => "does not respond: start it, or if it is lost, replace it",
         Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",

@@ -1,8 +1,11 @@
 //! Problems in the setup of the nodes: their certificates, and their releases.
 //!
 //! All nodes should trust the same CAs, and know the same revoked certificates. Each node reports the length and a hash
-//! of both lists, so that they can be compared here. Certificates must also be replaced before they expire. And the
-//! format of the state rises only when all nodes support the new format, so one node with an old release holds it back.
+//! of both lists in its [`KeysReport`], so that they can be compared here. Certificates must also be replaced before
+//! they expire.
+//!
+//! The format of the state rises only when all nodes support the new format, so one node with an old release holds it
+//! back.
 
 use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
@@ -47,8 +50,8 @@ fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
             problems.push(Problem::warning("keys-expire", what, advice).at(report.id));
         }
     }
-    let first_invited = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
-    if let Some(days) = days_if_soon(first_invited, now_seconds) {
+    let earliest_issued_expiry = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
+    if let Some(days) = days_if_soon(earliest_issued_expiry, now_seconds) {
         let what = format!("at least one issued certificate expires within {days} days");
         let advice =
             "`keelfs invite --list` shows which. Give their machines new certificates, and revoke the old ones";
@@ -93,13 +96,14 @@ fn held_back(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
     // The newest format that the release of any node supports.
     let newest = reports.iter().filter_map(|report| report.format_supported).max()?;
-    // A node that reports no format, because it is down or too old, holds the format back too.
-    let holds_back = |report: &&NodeReport| report.format_supported.is_none_or(|own| own < newest);
-    let behind: Vec<String> = reports.iter().filter(holds_back).map(name_and_version).collect();
-    let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));
+    // A node that is down, or has a very old release, does not say which format it supports. It holds the format back
+    // too.
+    let holds_back = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest);
+    let blockers: Vec<String> = reports.iter().filter(holds_back).map(name_and_version).collect();
+    let what = format!("the state has format {format} instead of {newest}, because of {}", blockers.join(", "));
     let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
-    // If no node is behind, the leader raises the format by itself, so there is nothing to report.
-    (format < newest && !behind.is_empty()).then(|| Problem::notice("old-format", what, advice))
+    // If no node holds the format back, the leader raises it by itself, so there is nothing to report.
+    (format < newest && !blockers.is_empty()).then(|| Problem::notice("old-format", what, advice))
 }
 
 fn name_and_version(report: &NodeReport) -> String {

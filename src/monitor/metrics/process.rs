@@ -12,7 +12,7 @@ use std::fmt::Result;
 use std::fs::{read_dir, read_to_string};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The length of a clock tick, the unit of times in /proc. It is the same on all machines that Linux still supports.
+/// The length of a clock tick, the unit of times in /proc. Linux fixes it at 10 ms on all common architectures.
 const CLOCK_TICK_MS: u64 = 10;
 
 pub fn write(writer: &mut Writer) -> Result {
@@ -41,7 +41,8 @@ fn elapsed(clock: ClockId) -> Duration {
 
 /// The start of this process, since 1970.
 fn started() -> Duration {
-    // /proc counts the start from the boot of the machine. That gives the age of the process, and so its start date.
+    // /proc gives the start in ticks since the boot, and not as a date. So compute the age of the process, and subtract
+    // it from the current date.
     let start_ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.starttime);
     let age = elapsed(ClockId::Boottime).saturating_sub(Duration::from_millis(start_ticks * CLOCK_TICK_MS));
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age)

@@ -20,19 +20,22 @@ const ROWS_MAX: usize = 100;
 
 /// Answers the route `/clients` with the four tables, as JSON.
 pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
-    // Each query lists what follows the id 0, and so starts at the beginning. `Ino::ROOT` selects the whole tree. A
-    // query asks for one row more than is shown, to learn whether there are more.
+    // Each query asks for one row more than is shown, to learn whether there are more.
     let limit = ROWS_MAX as u32 + 1;
-    let sessions = tree.ask(ask::sessions(SessionId(0), limit)).await?;
-    let LockedFiles { files, next } = tree.ask(ask::locks(Ino::ROOT, Ino(0), limit)).await?;
-    let quotas = tree.ask(ask::quotas(Ino::ROOT, Ino(0), limit)).await?;
+    // The queries list in pages, each of which begins after a given id. The first page begins after the id 0.
+    let (after_session, after_ino) = (SessionId(0), Ino(0));
+    let whole_tree = Ino::ROOT;
+    let sessions = tree.ask(ask::sessions(after_session, limit)).await?;
+    let LockedFiles { files, next } = tree.ask(ask::locks(whole_tree, after_ino, limit)).await?;
+    let quotas = tree.ask(ask::quotas(whole_tree, after_ino, limit)).await?;
 
     let mut lock_rows = Vec::new();
     for file in &files {
         // A file with hard links has several paths. A deleted file has none, and the empty path is never shown.
         let first_path = file.paths.first().map_or(&[][..], |path| &path[..]);
         let path = public_path(&tree, first_path).await;
-        // The answer has all locks of its last file, even beyond `limit`. Take only one more than can be shown.
+        // An answer never splits the locks of a file, so one file can have far more than `limit`. One more than can be
+        // shown is enough.
         for LockEntry { lock, standing } in file.locks.iter().take(ROWS_MAX + 1) {
             lock_rows.push(json!({
                 "path": path,
@@ -54,8 +57,8 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
-    // These rows have no paths. To check that a delegated path is public, the page would have to wait for the mount
-    // that has the delegation, and that mount may hang.
+    // These rows have no paths. `public_path` would have to look up a delegated path, and such a query waits for the
+    // mount that has the delegation. That mount may hang.
     let mut delegation_rows = Vec::new();
     for delegation in tree.delegations().await? {
         delegation_rows.push(json!({
@@ -65,7 +68,8 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
-    // If the activity cannot be fetched, the clients are still listed, without their releases, options and rates.
+    // The *activity* describes each mount, and its changes of the last seconds. If it cannot be fetched, the clients
+    // are still listed, without their releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = health::clients::clients(&activity);
     let client_rows = sessions.iter().map(|session| client_row(session, &reports)).collect();
@@ -113,7 +117,8 @@ fn table(rows: Vec<Value>) -> Value {
     partial_table(rows, has_unfetched_rows)
 }
 
-/// Like [`table`], for the query of locks. A page of that query may have few rows although more follow.
+/// Like [`table`], for the query of locks. That query also ends a page when it has examined many inodes, so the number
+/// of rows does not tell whether more follow.
 fn partial_table(mut rows: Vec<Value>, has_unfetched_rows: bool) -> Value {
     let more = has_unfetched_rows || rows.len() > ROWS_MAX;
     rows.truncate(ROWS_MAX);

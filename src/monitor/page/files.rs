@@ -1,12 +1,12 @@
 //! The status page's file browser. It lists directories and downloads files, as far as every user may read them.
 //!
 //! The page does not know who its visitor is. So the visitor gets the permissions of "others": the last three bits of
-//! the mode. An ACL need not be read, because its entry for others always equals these bits. Like the kernel, this
-//! module requires `x` on each directory of the path, and `r` on what is read. Symbolic links are shown and not
-//! followed.
+//! the mode. "Every user" in this file means these bits. An ACL need not be read, because its entry for others always
+//! equals them. Like the kernel, this module requires `x` on each directory of the path, and `r` on what is read.
+//! Symbolic links are shown and not followed.
 //!
 //! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never
-//! encodes a name itself: it uses the `path` of each entry.
+//! encodes a name itself: each row of a listing has the encoded name in [`FileRow::path`].
 //!
 //! Files are always sent as downloads. If a browser rendered an HTML file from the tree, the scripts in that file could
 //! do all that the status page may do.
@@ -43,14 +43,14 @@ struct PublicFile {
 struct Listing {
     /// Directories first, each group by name.
     entries: Vec<FileRow>,
-    /// The directory has more entries than are listed.
+    /// The listing has reached its limit, so the directory may have more entries.
     more: bool,
 }
 
 #[derive(Serialize)]
 struct FileRow {
     name: String,
-    /// The name as part of a URL.
+    /// The percent-encoded name, which the script appends to the URL of the directory.
     path: String,
     /// `file`, `directory`, `symlink` or `special`.
     kind: &'static str,
@@ -157,8 +157,11 @@ async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, De
             format!("attachment; filename*=UTF-8''{}", percent_encode(name.as_bytes(), ENCODED)),
         ),
     ];
-    // The stream ends when `chunk` gives `None`. If the file changes, the download fails, and the browser says so.
-    let next = |mut reader: Reader| async move { reader.chunk().await.map(|chunk| Some((chunk?, reader))) };
+    // The stream ends when the reader has no further chunk. If the file changes, the download fails, and the browser
+    // says so.
+    let next = |mut reader: Reader| async move {
+        reader.chunk().await.map(|chunk_or_end| chunk_or_end.map(|chunk| (chunk, reader)))
+    };
     Ok((headers, Body::from_stream(stream::try_unfold(reader, next))).into_response())
 }
 
@@ -169,8 +172,9 @@ async fn find(client: &Client, uri: &Uri) -> Result<PublicFile, Denied> {
     walk(client, names.collect(), SEARCH).await
 }
 
-/// Whether every user can find this path by listing directories. False for a path that does not begin at the root, such
-/// as the empty path.
+/// Whether every user can discover this path by listing directories. That takes `r` as well as `x` on each directory,
+/// whereas [`find`] needs only `x`, because its visitor knows the path already. False for a path that does not begin at
+/// the root, such as the empty path.
 pub async fn is_listed_for_all(client: &Client, path: &[u8]) -> bool {
     let names = path.split(|byte| *byte == b'/').map(<[u8]>::to_vec);
     path.starts_with(b"/") && walk(client, names.collect(), READ | SEARCH).await.is_ok()

@@ -7,8 +7,8 @@
 //! | `/clients` | mounts, locks and quotas, as JSON |
 //! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
 //!
-//! The document contains its style and script, and the script asks for new data every two seconds. So an open page
-//! keeps running when the node fails, and shows that the node does not answer.
+//! The script asks for new data every two seconds, and the document is never reloaded. Since the document contains its
+//! style and script, an open page keeps running when the node fails, and shows that the node does not answer.
 //!
 //! Names of files are chosen by users, and may contain HTML. So the script inserts them only as text. As a second
 //! defence, the header `Content-Security-Policy` lets the browser run no other script, and load nothing from elsewhere.
@@ -38,7 +38,8 @@ const OVERVIEW_TIME: Duration = Duration::from_millis(900);
 /// How long one question about the tree may take.
 const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// `client` asks all nodes for their state; `proxy` reads the tree.
+/// The routes of the page. `client` asks each node for its status, for the overview. `proxy` queries the tree, for the
+/// other routes with data.
 pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
     let tree = crate::client::Client::new(proxy, TREE_TIMEOUT);
     let cache = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
@@ -57,7 +58,8 @@ struct OverviewCache {
 }
 
 async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
-    // The lock is held while a sample is taken, so that other requests wait for that sample and then share it.
+    // `sample` asks all nodes, and makes a new overview. The lock is held meanwhile, so that other requests wait for
+    // that overview and then share it.
     let mut cache = cache.lock().await;
     if let Some((at, text)) = &cache.text
         && at.elapsed() < OVERVIEW_TIME
@@ -72,7 +74,8 @@ async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
     json(text)
 }
 
-/// The HTML document. Its style and its script carry a random nonce, and the policy allows only what has that nonce.
+/// The HTML document. Its `Content-Security-Policy` allows only styles and scripts that carry the *nonce*, a random
+/// number of this response. A script that is smuggled in through a file's name lacks the nonce, and does not run.
 async fn document() -> Response {
     let nonce = Uuid::new_v4().simple();
     let policy = format!(
