@@ -102,8 +102,8 @@ impl ConnectOptions {
                 }
                 chosen.client
             }
-            // No node has answered yet, but one may be running and slow. Wait until the deadline for the first answer,
-            // and use that node's cluster.
+            // `choose_cluster` waits only briefly for each answer. It has got none, but a node may be running and slow.
+            // Wait until the deadline for the first answer, and use that node's cluster.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
                 proxy::Client::with_keys(nodes, cluster, keys)?

@@ -16,12 +16,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// One path that differs between two trees. The *first* tree is the snapshot on which [`Snapshot::diff`] is called, and
-/// the *second* is the tree that it is compared with.
+/// One path that differs between two trees. The *old* tree is the snapshot on which [`Snapshot::diff`] is called, and
+/// the *new* tree is the one that it is compared with, even if that is an earlier snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The path in the second tree. For something that was removed, the path in the first tree.
+    /// The path in the new tree. For something that was removed, the path in the old tree.
     pub path: PathBuf,
     /// How it differs.
     pub kind: DifferenceKind,
@@ -33,13 +33,13 @@ pub struct Difference {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum DifferenceKind {
-    /// Only the first tree has it.
+    /// Only the old tree has it.
     Removed,
-    /// Only the second tree has it.
+    /// Only the new tree has it.
     Created,
     /// It has moved, with all that is in it.
     Renamed {
-        /// Its path in the first tree.
+        /// Its path in the old tree.
         from: PathBuf,
     },
     /// It was written, or has another time, mode, owner or attribute. The entries and times of a directory do not
@@ -63,6 +63,9 @@ impl Snapshot {
 impl Client {
     /// Compare what is at and below `old` with what is at and below `new`. Returns the names, in both trees, of all
     /// inodes that differ.
+    ///
+    /// The names arrive in pages, and the live tree can change between two pages. So `diff` compares with the live tree
+    /// through a view, and [`view_error`] lets it begin again if the node loses that view.
     pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
         // The start of a page is given by an inode, and by how many names of that inode earlier pages have listed.
         const FIRST_PAGE: (Ino, u32) = (Ino(0), 0);
@@ -105,7 +108,8 @@ fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
     for Pair { old, new } in
         [&same_entry, &same_path, &moved, &replaced_in_entry, &replaced_at_path].into_iter().flatten()
     {
-        // The fingerprint is a hash of the file, which is equal for a file and its restored copy.
+        // The fingerprint is a hash of a file's content and attributes, without its inode number. So a file that a
+        // restore has replaced with an equal copy does not count as modified.
         if old.fingerprint != new.fingerprint {
             all.push(difference(new, DifferenceKind::Modified));
         }

@@ -5,9 +5,9 @@
 //! changes that completed before it began, through any client or mount. A change that has returned is durable on a
 //! majority of the nodes.
 //!
-//! Paths begin at the root of the tree, or at the directory of a scoped certificate. Symbolic links are never followed,
-//! because they are for the machines that mount the tree. No permissions are checked: the client may do all that its
-//! certificate allows. New files belong to the user who runs the program.
+//! Paths begin at the root of the tree, or at the directory of a scoped certificate. Symbolic links are never followed:
+//! a target such as `/srv/shared/app` has a meaning only on a machine that mounts the tree. No permissions are checked:
+//! the client may do all that its certificate allows. New files belong to the user who runs the program.
 //!
 //! For example, [`Client::read`] returns the contents of a file with its version, and [`Client::compare_and_swap`]
 //! replaces the contents only if the file still has that version.

@@ -22,9 +22,9 @@ pub struct Spelling {
     pub is_directory: bool,
     /// Its last name is `.` or `..`.
     pub ends_with_dot: bool,
-    /// The user has typed a local path that does not end in the name which the file has in the tree. For example, the
-    /// path ends in a mount point, or in a symbolic link with a slash after it. `keelfs rm` and `keelfs mv` refuse such
-    /// a path.
+    /// The user has typed a local path whose last name is a mount point, or a symbolic link with a slash after it. For
+    /// example, if `current` is a link to `v2`, then `/srv/shared/current/` leads to `/v2` in the tree. `keelfs rm` and
+    /// `keelfs mv` refuse such a path: they would remove or move `v2`, which the user has not named.
     pub is_alias: bool,
 }
 

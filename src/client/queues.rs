@@ -3,8 +3,8 @@
 //! For example, 100 tasks have read version 41 of a counter, and each calls `compare_and_swap`. At most one can
 //! succeed. The other 99 wait here for the first write, and then find with a query that the version has changed.
 //!
-//! The queue is only an optimization: the cluster still compares the version of each write that is sent. No command is
-//! sent for a write that fails here, so exactly-once execution is not affected.
+//! The queue is only an optimization: the cluster still compares the version of each write that is sent. If the query
+//! shows another version, the write fails before its command is ever sent, and so has certainly changed nothing.
 
 use crate::fs::{Ino, Location, Name};
 use parking_lot::Mutex;
@@ -40,7 +40,8 @@ pub struct Turn<'a> {
     file: FileKey,
     /// `None`: the write has stopped waiting, and runs out of turn.
     guard: Option<OwnedMutexGuard<()>>,
-    /// This write has waited for an earlier one, which has ended. So the file may have a new version.
+    /// Whether this write came after another write in the queue, and has waited until that write ended. The earlier
+    /// write may have changed the file's version, so the caller should query the version before it sends its command.
     pub has_followed: bool,
 }
 

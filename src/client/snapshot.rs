@@ -45,8 +45,8 @@ pub struct SnapshotUsage {
     pub snapshot: Snapshot,
     /// The bytes on the disk of each node.
     pub disk_bytes: u64,
-    /// The bytes in the memory of each node. This is an upper estimate, which counts for
-    /// [the limit](Client::snapshot_memory_limit).
+    /// The bytes in the memory of each node, as an upper estimate. [The limit](Client::snapshot_memory_limit) applies
+    /// to the sum of these estimates.
     pub memory_bytes: u64,
 }
 
@@ -174,8 +174,9 @@ impl Client {
 
     /// All snapshots, oldest first. A certificate that is scoped to a directory gets those which have that directory.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
-        // Ask for the snapshots that contain this client's root. The query can also demand that a directory lies within
-        // another one, which is always true if both are the same.
+        // The query lists the snapshots in which `directory` lies at or below `within`. With one inode for both, these
+        // are all snapshots that have that inode. For a scoped certificate, the node translates `Ino::ROOT` to the
+        // certificate's directory.
         let (directory, within) = (Ino::ROOT, Ino::ROOT);
         let entries = self.ask_about_snapshots(ask::snapshots(directory, within)).await?;
         let open = |entry: SnapshotEntry| {
@@ -256,9 +257,11 @@ impl Client {
         }
     }
 
-    /// The mounts show the snapshots under the name `.snapshots`, which is not stored in the tree. A call such as
-    /// `chmod` on that name can turn it into an empty stored directory, which then hides the snapshots. If that has
-    /// happened, this returns a description of the problem, and advice.
+    /// The problem and advice, if an empty directory hides the snapshots.
+    ///
+    /// Mounts show the snapshots under the name `.snapshots`, unless the tree has a real entry of that name. A user can
+    /// create such an entry by accident: if a program changes `.snapshots`, as with `chmod`, the mount makes a real
+    /// directory in its place.
     pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
@@ -375,16 +378,18 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
             continue;
         };
 
-        // If the previous tree has the same version, this tree continues its run. The run's item is then taken off the
-        // list, and put back with this tree's snapshot added, and with this tree's metadata.
         let version = Some(metadata.version());
-        let continued_run = if version == previous_version { versions.pop() } else { None };
-        let mut snapshots_of_run = continued_run.map(|run| run.snapshots).unwrap_or_default();
+        let snapshot = snapshots.get(position).cloned();
         let is_live_tree = position == snapshots.len();
-        if !is_live_tree {
-            snapshots_of_run.extend(snapshots.get(position).cloned());
+        match versions.last_mut() {
+            // This tree continues the run of the previous tree. A run has the metadata of its newest tree.
+            Some(run) if version == previous_version => {
+                run.metadata = metadata;
+                run.snapshots.extend(snapshot);
+                run.is_current = is_live_tree;
+            }
+            _ => versions.push(FileVersion { metadata, snapshots: Vec::from_iter(snapshot), is_current: is_live_tree }),
         }
-        versions.push(FileVersion { metadata, snapshots: snapshots_of_run, is_current: is_live_tree });
         previous_version = version;
     }
     versions

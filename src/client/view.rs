@@ -16,7 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long one node may take for a request, before the reader begins again at another one.
+/// The time limit of each request to a view. Only one node has the view, so no other node can answer in its place. This
+/// limit is short, so that the client has time left to begin again with a new view.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// The pause before the reader asks for a view again. A node keeps only a few views at a time, and refuses more.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -44,7 +45,8 @@ impl Client {
         Ok(files.into_iter().map(|(_, contents)| contents).collect())
     }
 
-    /// As [`Client::read_together`], with the metadata of each file.
+    /// As [`Client::read_together`], with the metadata of each file. `follows_links` is for `keelfs txn`, which follows
+    /// symbolic links, unlike the library.
     pub(crate) async fn read_with_metadata(
         &self,
         paths: &[&Path],
@@ -86,12 +88,15 @@ impl Client {
         Ok((Metadata(file), Contents { bytes, version: file.version.0 }))
     }
 
-    /// Run `read` with a new view, and a client that answers from it. If the view is lost, begin again with a new one.
+    /// Run `read` with a new view, and a client that answers from it.
+    ///
+    /// An attempt fails as `Unavailable` if the node has too many views, has lost the view ([`view_error`]), or does
+    /// not answer. Then the next attempt begins with a new view, until this client's timeout has passed.
     pub(super) async fn at_one_moment<T, F>(&self, read: impl Fn(Client, Arc<View>) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
-        let deadline = self.deadline();
+        let retry_until = self.deadline();
         loop {
             let result = match Box::pin(self.proxy.view(self.deadline())).await? {
                 Some(view) => {
@@ -105,7 +110,7 @@ impl Client {
                 }
             };
             match result {
-                Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
+                Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < retry_until => {}
                 result => return result,
             }
             tokio::time::sleep(RETRY_PAUSE).await;
