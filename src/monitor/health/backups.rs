@@ -19,7 +19,8 @@ pub struct BackupsReport {
 }
 
 impl BackupsReport {
-    /// `None`: the node runs an earlier release, or this client's certificate is scoped.
+    /// `None`: these metrics say nothing of backups. Either the node runs an earlier release, or the text is empty, as
+    /// for a client whose certificate is scoped to a directory.
     pub(super) fn parse(metrics: &str) -> Option<BackupsReport> {
         // If no machine makes backups, the metric has no values, but is still declared. So only a missing declaration
         // shows that the node does not report backups.

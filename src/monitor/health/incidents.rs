@@ -13,7 +13,8 @@ use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long a restart is reported. That can be short: a program that does not come back is reported as stranded.
+/// For how long a restart is shown as a notice. No failure is hidden when the notice ends, because a program that does
+/// not come back is reported as stranded.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
 /// What a mount has done to one program after a loss.
@@ -62,7 +63,8 @@ pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
 /// A stranded program is always reported alone, because it has its own advice.
 fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
-    // Whether a program is stranded follows from `harm` and `restarted`. Both must be equal, so testing `a` is enough.
+    // A mount reports a stranded program as one that has used a dead mount, and was not restarted. So if `a` and `b`
+    // agree in `harm` and `restarted`, both are stranded or neither is, and testing `a` is enough.
     let is_stranded = a.advice.is_some();
     !is_stranded && is_same_event && a.restarted == b.restarted
 }

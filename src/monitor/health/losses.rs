@@ -20,11 +20,12 @@ pub struct LossReport {
     pub session: u64,
     /// The machine, the process and the mount point.
     pub client: String,
-    /// The time of the loss, in seconds since 1970.
+    /// When the cluster has recorded the loss, in seconds since 1970. For a pending loss, the current time.
     pub seconds: u64,
     /// The mount is silent, and loses nothing if it returns in time.
     pub pending: bool,
-    /// The most changes that are lost. `None`: the mount has not told.
+    /// At most so many changes are lost, as the mount has reported afterwards. `None`: it has reported no number,
+    /// so it is unknown whether any change is lost.
     pub changes: Option<u32>,
     /// The changes were at or below these paths.
     pub paths: Vec<String>,

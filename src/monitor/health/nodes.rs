@@ -96,6 +96,7 @@ fn of_crashes(report: &NodeReport) -> Option<Problem> {
 
 /// What to do about a node that is down. If a learner is already catching up to replace it, the advice only says so.
 fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
+    // `becomes` is the role that a learner gets when it has caught up. `Instead(id)` is the vote of the node `id`.
     let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
     match roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
         Some((new, _)) => format!("node {new} replaces it, once that has caught up"),
@@ -125,8 +126,8 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
     // With `ample` bytes free, a small share is no problem. A trial cluster, as on a laptop, needs far less.
     let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    // The share is taken of at least `LOW_BYTES`. The unused rest of the log's last segment counts as free, and on a
-    // tiny disk that rest alone would exceed a tenth, and prevent the warning.
+    // The unused rest of the log's last segment, up to 64 MiB, counts as free. On a full disk of 200 MiB, that rest
+    // alone can exceed a tenth, and would prevent the warning. So a tiny disk is judged as if it had `LOW_BYTES`.
     let free_min = FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64;
     if free < ample && (free as f64) < free_min {
         let of_all = report.disk_bytes.map(|bytes| format!(" of {}", size(bytes))).unwrap_or_default();
@@ -141,8 +142,9 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
 fn of_witness(report: &NodeReport) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;
-    // A phrase such as "keeps 3.0 GiB for node 2".
+    // `burden` is a phrase such as "keeps 3.0 GiB for node 2". If no data node is away, there is none, and no problem.
     let burden = witness.burden()?;
+    // Of the data nodes that are away, the advice names only the first.
     let absent = witness.kept_for.first()?;
     if free >= LOW_BYTES.max(witness.kept_bytes?) {
         let what = format!("this witness {burden}, and has {} free", size(free));

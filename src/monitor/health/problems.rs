@@ -80,10 +80,12 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
     losses.chain(incidents::problems(&newest.incidents, now)).collect()
 }
 
-/// How many more nodes may fail. `None`: no leader responds.
+/// How many more nodes may fail. `None`: no leader responds, or `roster` is not the leader's.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
-    // Only a roster from the leader says which nodes respond, and so has a failure tolerance.
-    if leader(reports).is_none() || roster.failure_tolerance().is_none() {
+    // Only the leader's roster says which nodes respond, and so has a `failure_tolerance`. That number is not used,
+    // because it counts a voter that responds but is full or behind. `Readiness` leaves such a voter out.
+    let is_leaders_roster = roster.failure_tolerance().is_some();
+    if leader(reports).is_none() || !is_leaders_roster {
         return None;
     }
     Some(Readiness::of(reports, roster).may_fail())
@@ -123,7 +125,8 @@ fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<String> {
     })
 }
 
-/// How much disk space the files take on the leader, in words.
+/// How much disk space the files take on the leader, in words. A witness frees the contents of files, so it has no such
+/// figure even if it leads.
 fn stored(reports: &[NodeReport]) -> Option<String> {
     let node = reports.iter().find(|report| Some(report.id) == leader(reports) && report.witness.is_none())?;
     let extents = match node.extents? {
@@ -171,10 +174,10 @@ pub fn leaderless() -> Problem {
     Problem::critical("no-majority", what, advice)
 }
 
-/// Fewer than a majority of the voters have space, and at least one data node is really full.
+/// The advice to delete files, if fewer than a majority of the voters have space.
 ///
-/// Two kinds of nodes report a full disk although deleting files would not help them: witnesses, and nodes that cannot
-/// use their data directory. These have warnings of their own.
+/// That advice must help at least one full voter. It helps neither a witness, where deleted files free nothing,
+/// nor a node that reports a full disk because it cannot use its data directory. These two have warnings of their own.
 fn of_full_disks(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
     let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none() && !report.has_storage_fault());

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The time limit of each request for the members, for their addresses, or for the leader's view of the cluster.
+/// The time limit for getting the members, or their addresses, or the leader's roster and activity.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rates are computed since the previous sample. If that sample is older than this, the overview has no rates.
 const RATES_MAX: Duration = Duration::from_secs(30);
@@ -67,7 +67,8 @@ impl Overview {
         self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
     }
 
-    /// Add a problem that only the caller's machine can see, and update the verdict, with which the summary begins.
+    /// Add a problem that only the caller's machine can see. That may worsen `state`. The summary begins with the
+    /// words for that state, such as "healthy", so these words are replaced too.
     pub(crate) fn add_problem(&mut self, problem: Problem) {
         self.problems.push(problem);
         self.problems.sort_by_key(|problem| problem.severity);
@@ -116,11 +117,11 @@ pub struct Member {
 pub struct Watch {
     client: ClusterClient,
     /// The members at the last response of any node. They are shown for as long as no node responds.
-    known: Option<Members>,
+    last_members: Option<Members>,
     /// The totals at the previous sample, from which the next rates are computed.
-    last: Sample,
+    last_totals: Totals,
     /// Since when each node without a response is down.
-    down: BTreeMap<NodeId, Instant>,
+    down_since: BTreeMap<NodeId, Instant>,
     shows_paths: bool,
 }
 
@@ -131,15 +132,15 @@ struct Members {
 }
 
 /// How many requests each node had answered up to one moment.
-struct Sample {
+struct Totals {
     at: Instant,
     work: BTreeMap<NodeId, Work>,
 }
 
 impl Watch {
     pub fn new(client: ClusterClient) -> Watch {
-        let last = Sample { at: Instant::now(), work: BTreeMap::new() };
-        Watch { client, known: None, last, down: BTreeMap::new(), shows_paths: false }
+        let last_totals = Totals { at: Instant::now(), work: BTreeMap::new() };
+        Watch { client, last_members: None, last_totals, down_since: BTreeMap::new(), shows_paths: false }
     }
 
     /// Whether to include the busiest paths.
@@ -156,9 +157,9 @@ impl Watch {
     /// Takes at most a few seconds. `None`: no node has ever responded.
     pub async fn sample(&mut self) -> Option<Overview> {
         if let Some(members) = self.members().await {
-            self.known = Some(members);
+            self.last_members = Some(members);
         }
-        let Members { roster, addresses } = self.known.clone()?;
+        let Members { roster, addresses } = self.last_members.clone()?;
         let mut overview = self.sample_of(roster, addresses).await;
         self.keep_down_times(&mut overview.nodes);
         Some(overview)
@@ -188,24 +189,25 @@ impl Watch {
         Some(Members { roster, addresses })
     }
 
-    /// Fill in for how long each node has been down. Usually the leader reports that. But a leader that was elected
-    /// after the node failed does not know; then the time from the previous sample is kept, or else it starts now.
+    /// Fill in for how long each node has been down. Usually the leader reports the time since the node last responded
+    /// to it. But there may be no leader, or a new one to which the node has never responded. Then the count continues
+    /// from the previous sample, or begins now if the node was not down in that sample.
     fn keep_down_times(&mut self, nodes: &mut [Member]) {
         let now = Instant::now();
-        let before = std::mem::take(&mut self.down);
+        let before = std::mem::take(&mut self.down_since);
         for report in nodes.iter_mut().map(|node| &mut node.report).filter(|report| !report.responds()) {
             let by_leader = report.down_seconds.and_then(|seconds| now.checked_sub(Duration::from_secs(seconds)));
             let since = by_leader.or(before.get(&report.id).copied()).unwrap_or(now);
             report.down_seconds = Some((now - since).as_secs());
-            self.down.insert(report.id, since);
+            self.down_since.insert(report.id, since);
         }
     }
 
-    /// The rates of each node since the previous sample. The totals in `metrics` replace that sample.
+    /// The rates of each node since the previous sample. The totals in `metrics` are kept for the next call.
     fn advance_rates(&mut self, metrics: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Rates> {
         let work = metrics.iter().map(|(node, metrics)| (*node, Work::parse(metrics))).collect();
-        let previous = std::mem::replace(&mut self.last, Sample { at: Instant::now(), work });
-        let current = &self.last;
+        let previous = std::mem::replace(&mut self.last_totals, Totals { at: Instant::now(), work });
+        let current = &self.last_totals;
         let elapsed = current.at - previous.at;
         if elapsed > RATES_MAX {
             return BTreeMap::new();
@@ -249,6 +251,7 @@ fn overview(
         summary: summary(&reports, roster),
         leader,
         voters: roster.nodes.values().filter(|entry| entry.voter).count(),
+        // A leader that responds, but reaches no majority, gives `Some(0)`. That would read as if the cluster worked.
         may_fail: may_fail(&reports, roster).filter(|_| state != ClusterHealth::Unavailable),
         problems,
         storage,

@@ -10,7 +10,8 @@ use serde::Serialize;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// The types of requests from clients that change the tree, and those that read it.
+/// The types of requests from clients that change the tree, and those that read it. Each is a value of the label
+/// [`label::TYPE`]: the name of the request in snake case.
 const CHANGES: [&str; 1] = ["submit"];
 const READS: [&str; 4] = ["run_query", "read_file", "leased_query", "leased_read"];
 
@@ -21,7 +22,8 @@ pub struct Work {
     reads: Total,
 }
 
-/// The requests of one kind: their number, the time of their answers, and the data of files in them.
+/// Sums over all changes, or over all reads: the number of requests, the time taken to answer them, and the
+/// bytes of file data that they wrote or read.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Total {
     count: f64,

@@ -111,8 +111,9 @@ impl NodeMetrics {
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
         writer.gauge(names::CRASHES, help, (self.crashes)())?;
+        // `own_mount` finds a hanging mount by its session. With this index, it ignores the sessions of earlier mounts.
         let log_end_at_start = self.replica.node_start().log_end;
-        // `compute` lets other tasks continue on another thread, in case this takes long.
+        // `compute` moves the node's other tasks to another thread, so that heartbeats continue if this takes long.
         compute(|| own_mount::write(writer, &state, log_end_at_start))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
@@ -162,6 +163,7 @@ fn traffic(writer: &mut Writer, Traffic { written, read }: &Traffic) -> Result {
 fn raft(writer: &mut Writer, status: &NodeStatus, metrics: &NodeMetrics) -> Result {
     let replica = &status.replica;
     let leads = replica.leader == Some(status.node);
+    // `replica.leader` may name a leader that is out of reach by now. So ask for recent contact with a leader instead.
     let has_leader = metrics.replica.hears_leader(LEADERLESS_TIME);
     let help = "1 if a leader with a majority is within reach of this node, so that it can serve";
     writer.gauge("keelfs_raft_has_leader", help, u64::from(has_leader))?;
@@ -291,6 +293,7 @@ fn disk(writer: &mut Writer, metrics: &NodeMetrics) -> Result {
     let disk = rustix::fs::statvfs(&metrics.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known(names::DISK_SIZE_BYTES, "Size of the file system with the data directory", size)?;
+    // The check may wait for the disk. `compute` lets the node's other tasks continue meanwhile, on another thread.
     let fault = compute(|| (metrics.check_storage)()).err();
     super::storage::write(writer, fault)?;
     writer.gauge(names::DISK_HANGS, "1 while the disk completes no write", u64::from(metrics.replica.disk_hangs()))
@@ -312,13 +315,14 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 
 /// The mounts with write-behind, and their *losses*: changes that a mount had confirmed, but the cluster never got.
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
-    // This lists all delegations. Each item has the form of a recall, which needs a cause. Nothing is recalled here, so
-    // any cause will do.
+    // `delegations_below` serves callers that recall delegations, so it takes the cause of the recall, and copies it
+    // into each item. It recalls nothing itself. Only the list is needed here, so any cause will do.
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
     // `Some(true)`: the delegation exists, and another client waits for its end.
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
+    // A delegation is *abandoned* if it ends although its mount has not returned it, and so perhaps with a loss.
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
     // An overdue holder is a mount with a delegation that is silent beyond its session's lifetime. It may still return.
