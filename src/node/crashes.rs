@@ -52,13 +52,15 @@ pub(super) fn mark_stop(data: &Path) {
     write_mark(data, "");
 }
 
-/// The number of crashes in a row for a start that finds this mark. If the crashed process had started long enough ago
-/// to count as recovered, the count begins again at 1.
+/// The number of crashes in a row for a start that finds this mark. The time of the crash is not recorded, so the time
+/// between the two starts stands for how long the crashed process ran. After [`RECOVERY_TIME`], the count begins again
+/// at 1.
 fn count_after(mark: &str, now_seconds: u64) -> u64 {
     let Some((count, started)) = mark.trim().split_once(' ') else { return 0 };
     let Ok(count) = count.parse::<u64>() else { return 0 };
     let Ok(started) = started.parse() else { return 0 };
-    // Both times are from the wall clock. If that clock was set back, `started` may lie in the future.
+    // If the wall clock was set back, `started` may lie in the future. `abs_diff` then keeps the count after a small
+    // step of the clock, and begins it again after a large step.
     let had_recovered = now_seconds.abs_diff(started) >= RECOVERY_TIME.as_secs();
     if had_recovered { 1 } else { count.saturating_add(1) }
 }
