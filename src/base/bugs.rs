@@ -92,7 +92,7 @@ pub enum Bug {
     /// When a peer asks a witness for a body that the witness has freed, the witness claims that no file needs the
     /// body.
     FreedBodyCalledDead,
-    /// A witness installs a Raft snapshot without the bodies above the horizon.
+    /// A witness installs a Raft snapshot without the bodies above the horizon, which it is meant to keep.
     InstallWithoutBodies,
     /// The files in a directory still expire after the directory was moved out of a folder for temporary files.
     ExpiryFollowsDirectory,

@@ -21,10 +21,11 @@ const fn ns(duration: Duration) -> u64 {
 
 /// The part of each lease that its holder does not use, because two clocks may run at different rates.
 pub const CLOCK_RATE_MARGIN: f64 = 0.1;
-/// The largest difference between wall clocks that is treated as skew. After a failover, for example, the leader's
-/// clock may be behind the time of the last change. If it is behind by at most this much, the times of files stand
-/// still until that clock has caught up. So later changes never get earlier times. The cost is that a program which
-/// detects changes by comparing whole seconds misses the changes during that period.
+/// The largest difference between the wall clocks of two machines that counts as skew, and not as a wrong clock.
+///
+/// For example, the old leader has given a change the time 12:00:05, and the new leader's clock shows 12:00:00. Later
+/// changes must not get earlier times, so the times of files stand still for 5 s, until the new leader's clock has
+/// caught up. A program that detects changes by comparing whole seconds misses the changes during that period.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
 /// A mount with write-behind gives its queued changes their times itself. Such a time may be at most so far ahead of
 /// the leader's clock.
@@ -53,8 +54,8 @@ const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
 pub const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// How long a node waits for a read index from the leader.
 pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
-/// After all nodes were stopped, a new leader asks the others how long the cluster was down, and advances the cluster
-/// time by as much. But if the leader has seen a new log entry less than this time ago, it assumes an ordinary
+/// After all nodes were stopped, a new leader asks the other nodes how long the cluster was down, and advances the
+/// cluster time by as much. But if the leader has seen a new log entry less than this time ago, it assumes an ordinary
 /// failover, and does not ask.
 pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
@@ -64,7 +65,8 @@ const _: () = assert!(ns(ELECTION_TIMEOUT_MIN) < ns(ELECTION_TIMEOUT_MAX));
 // An ordinary election neither sends clients to other nodes, nor outlasts the wait for a read index.
 const _: () = assert!(ELECTION_NS < ns(LEADERLESS_TIME));
 const _: () = assert!(ELECTION_NS < ns(READ_INDEX_TIME));
-// A failover is not mistaken for downtime, even if the old leader fails just before its next tick.
+// A failover is not mistaken for downtime, even if the last entry is already a `TICK_INTERVAL` old when the old leader
+// fails.
 const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(DOWNTIME_MIN));
 
 // Connections
@@ -123,16 +125,18 @@ pub const LEASE_RENEW_AFTER: Duration = Duration::from_millis(150);
 pub const LEASED_REQUEST_TIME: Duration = Duration::from_millis(600);
 /// The longest time for which the kernel caches attributes.
 pub const ATTRIBUTE_CACHE_TIME: Duration = Duration::from_millis(100);
-/// When a mount lets the kernel cache attributes for some time, the kernel counts that time only from when the
-/// program's thread runs again. To allow for that delay, the mount grants a time that ends this much before its own
-/// lease.
+/// A program's thread sleeps while the mount answers its request. If the reply lets the kernel cache attributes for
+/// some time, the kernel counts that time only from when the thread runs again. To allow for that delay, the mount
+/// grants a time that ends this much before the mount's lease.
 pub const ATTRIBUTE_SCHEDULING_TIME: Duration = Duration::from_millis(100);
 /// How long a mount remembers that the kernel may have cached an inode's attributes, so that a change invalidates them.
 /// This is far longer than the granted time, because the program's thread may run again very late.
 pub const ATTRIBUTE_RECORD_TIME: Duration = Duration::from_secs(2);
-/// When another client changes a name, a mount waits until the kernel's cached copy of the name has expired. That takes
-/// longer if the thread that has looked the name up is stalled, so the mount waits for at most this time. The wait also
-/// delays the renewal of the mount's lease.
+/// The longest time for which a mount delays another client's change of a name, and the renewal of its own lease.
+///
+/// A mount cannot safely make the kernel drop a cached name, so it waits until the name has expired. As for attributes,
+/// the kernel counts the cache time only from when the thread that has looked the name up runs again. Without this
+/// limit, one stalled thread would thus stall the change.
 pub const STALLED_THREAD_TIME: Duration = Duration::from_millis(50);
 
 /// The usable part of a mount's lease. That lease lies within the lease of the mount's node, so the margin for the
@@ -158,12 +162,13 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Replaces [`KEEP_ALIVE_INTERVAL`] for an idle mount whose session holds nothing, such as a lock or a delegation.
 pub const IDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
-/// An idle mount that is silent for longer than this may have failed. It is also the longest time between two ticks in
-/// an idle cluster.
+/// While all sessions belong to idle mounts, the cluster is idle too, and up to this time may pass between two ticks.
+/// A mount that has not renewed its session for this time may have failed, and no longer counts as idle.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
-/// The longest time without a new log entry while a session or a file can expire soon.
+/// The longest time without a new log entry while a session or a file can expire soon. If no other entry comes, the
+/// leader proposes a tick.
 pub const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// A time of this length without a committed entry is a *break*: clients may have been unable to renew their sessions.
 pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
@@ -183,13 +188,16 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
 // Even the slowest renewal arrives before the session expires, or before an idle mount counts as silent.
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
 const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
-// Before a leader ends the session of a silent idle mount, it must have committed without a break for the courtesy
-// minus `IDLE_SILENCE_MAX`. That rest still exceeds the longest silence of a live idle mount by a session's lifetime.
+// An idle cluster commits so seldom that it seems to have breaks. When a mount falls silent, the cluster may stay idle
+// for `IDLE_SILENCE_MAX`, and the leader ticks every second only after that. So before it ends the mount's session, the
+// leader requires commits without a break only for `COURTESY_NS - IDLE_SILENCE_MAX`. A live mount renews within that
+// shorter time too: the time exceeds `IDLE_SILENCE_MAX` by more than a session's lifetime.
 const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing: a program that has lost a lock, or was killed, must make no later changes
 
-/// A leader refuses a command if the newest cluster time that its client knows is older than this.
+/// A command that was delayed on its way must not be executed late. So each command carries the newest cluster time
+/// that its client knows, and the leader refuses the command if that time is older than this.
 pub const COMMAND_AGE_NS_MAX: u64 = 10_000_000_000;
 /// A client that must know whether its session is still alive sends a command to find out, unless the session has
 /// executed another command less than this time ago.
@@ -205,8 +213,8 @@ pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 /// the lifetime, and must have stopped after five. After six, another client may get the lock.
 const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 
-// A client learns the cluster time from each renewal of its session, so its commands are not refused for their age. An
-// idle mount renews less often, so its first command is refused, and needs a second try.
+// A client learns the cluster time from each renewal of its session. So its commands are not refused for their age,
+// even if a renewal is late. An idle mount renews less often, so its first command is refused, and needs a second try.
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 // A session that has executed a command so recently cannot have expired since, even with the shortest lifetime.
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
@@ -230,11 +238,11 @@ pub const DELEGATION_HOLD_TIME: Duration = Duration::from_secs(10);
 /// If a node has not confirmed queued changes after this time, plus the time for sending their data, the holder sends
 /// them to another node. With each such try, the time doubles, up to [`TRY_TIME`].
 pub const FLUSH_TRY_TIME: Duration = Duration::from_secs(2);
-/// A node recalls no delegation for a request whose deadline is nearer than this. When a mount only prefetches a
-/// listing, it gives the request slightly less time than this, so that the prefetch ends no delegation.
+/// A node recalls no delegation for a request that has less than this time left until its deadline. A prefetch makes
+/// use of that: it is not worth the end of a delegation, so the mount gives it slightly less time than this.
 pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
-/// How long one try of a command waits for a recalled delegation to end. The wait is short, because the next try also
-/// renews the session of the waiting client.
+/// How long one try of a command waits for a recalled delegation to end, before the client must try again. Each try
+/// renews the client's session. So the wait is short, or a session with a short lifetime could expire during it.
 pub const RECALL_TRY_TIME: Duration = Duration::from_millis(400);
 /// Before a node stops, it recalls all delegations. It does not wait for a holder that has been silent for so long.
 pub const HOLDER_SILENT_NS: u64 = 7_000_000_000;
