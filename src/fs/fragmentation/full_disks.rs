@@ -24,10 +24,12 @@ struct Candidate {
 }
 
 impl RewritePolicy<'_> {
-    /// The rewrites that free most for the bytes that they write. Only the bodies up to the entry `last` are
-    /// considered, and the rewrites together write at most `budget` bytes. This visits all extents.
-    pub fn rewrites_for_full_disks(&self, last: LogIndex, mut budget: u64) -> Vec<Rewrite> {
-        let bodies = self.state.derived.bodies.range(..=last);
+    /// The rewrites that free most for the bytes that they write. Together they write at most `budget` bytes. This
+    /// visits all extents.
+    ///
+    /// The log frees only the bodies of the entries that Raft has purged, so later bodies are not considered.
+    pub fn rewrites_for_full_disks(&self, last_purged: LogIndex, mut budget: u64) -> Vec<Rewrite> {
+        let bodies = self.state.derived.bodies.range(..=last_purged);
         let candidates = bodies.filter_map(|(index, used_bytes)| self.candidate(*index, *used_bytes));
 
         // Choose the emptiest bodies, until the next one exceeds the budget.
@@ -52,8 +54,8 @@ impl RewritePolicy<'_> {
         let length = u64::from((self.body_length)(index)?);
         let used_share = used_bytes.saturating_mul(1000).checked_div(length)?;
         let dead_bytes = length.saturating_sub(used_bytes);
-        // `GAIN_BYTES_MIN` is positive, so `unsigned_abs` only converts its type.
-        let frees_enough = used_share <= USED_SHARE_MAX && dead_bytes >= GAIN_BYTES_MIN.unsigned_abs();
+        let is_worth_an_entry = i128::from(dead_bytes) >= i128::from(GAIN_BYTES_MIN);
+        let frees_enough = used_share <= USED_SHARE_MAX && is_worth_an_entry;
         (frees_enough && !self.state.is_in_snapshot(index)).then_some(Candidate { used_share, index, used_bytes })
     }
 }

@@ -30,13 +30,14 @@ pub struct Grant {
     pub within: Option<Ino>,
 }
 
-/// The delegation that must end before a request can be executed, and the reason.
+/// What must end before a request can be executed, and the reason.
+///
+/// That is usually a delegation. But courtesy also lets a silent mount keep its locks. A request for such a lock is
+/// blocked in the same way, and recalls the courtesy of that mount's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
-    /// Identifies the delegation, by the index of the entry with its first grant.
-    ///
-    /// A request can also be blocked without a delegation: by a lock that a silent mount keeps through courtesy. Then
-    /// this is the index of the entry that has opened the session of that mount.
+    /// Identifies what is recalled, by the index of the entry with which it began: the first grant of a delegation, or
+    /// the opening of a session.
     pub delegation: LogIndex,
     pub cause: Cause,
 }
@@ -53,10 +54,11 @@ pub enum Cause {
     Space,
     /// The format of the state is about to rise, and the holder may not know the new rules.
     Upgrade,
-    /// A node stops. If the other nodes stop too, the holder can no longer send its changes. No client waits for this
-    /// recall, so a silent holder keeps its delegation. Since format 11.
+    /// A node stops. The holder should send its changes now, because it could not do so if the other nodes stopped too.
+    /// No client waits for this recall, so it does not end the courtesy for a silent holder. Since format 11.
     Shutdown,
-    /// A borrowed file is due to expire. As with `Shutdown`, a silent holder keeps its delegation. Since format 16.
+    /// A borrowed file is due to expire. As with `Shutdown`, the courtesy for a silent holder continues. Since format
+    /// 16.
     Expiry,
 }
 

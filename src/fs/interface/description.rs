@@ -36,7 +36,8 @@ pub(crate) struct Description<'a> {
     /// The inodes and names that the command uses. They decide which cached answers the command outdates, and which
     /// delegations must be returned before the command can be executed.
     pub operands: Vec<Operand<'a>>,
-    /// The command may touch more than its operands, depending on the state.
+    /// The command may also change inodes or names that are not among its operands, and only the state tells which.
+    /// For example, `CloseSession` deletes the ephemeral files of the session.
     pub touches_more: bool,
     /// The length of the command's body, in bytes.
     pub body_length: u64,
@@ -136,6 +137,9 @@ enum Increase {
 
 /// Build one row of the table. `since(7, …)` describes a command that exists since format 7, and `since(FORMAT_MIN, …)`
 /// one that exists in every format. The rows use the variants of the enums above without the names of their types.
+///
+/// The arguments after `format` say who may send the command, which inodes and names it uses, whether it has a body,
+/// whether it takes space, what its work depends on, and which event it implies.
 fn since<'a>(
     format: u32,
     senders: Senders,
@@ -246,7 +250,7 @@ impl Command {
             Command::SetExpiry { ino, expiry } => {
                 since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
-            // If the directory was a folder for temporary files, the command must visit everything below it.
+            // If the directory was a folder for temporary files, the command may end the deadlines of all files below.
             Command::SetDefaultTtl { ino, .. } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, AttributesOf(*ino))
             }
@@ -324,7 +328,8 @@ impl Command {
             Command::SetUnchangedTtl { ino, .. } => {
                 since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
-            // The content is stored already, in the pieces. They are operands because the command deletes them.
+            // The content is stored already, in the *pieces*: files without a name, which `Stage` has created. They are
+            // operands because the command deletes them.
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
                 since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Close)
@@ -472,7 +477,8 @@ impl Queued {
                     operands.extend(description.operands);
                     body_length = body_length.saturating_add(description.body_length);
                 }
-                // `State::may_take_long` ignores this value, and evaluates the cost of each change instead.
+                // No single `Cost` can describe a list of commands. `State::may_take_long` evaluates the cost of each
+                // change instead, and never reads this placeholder.
                 Cheap
             }
         };

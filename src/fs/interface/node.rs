@@ -25,14 +25,18 @@ pub enum NodeCommand {
     Cover(Coverage),
 }
 
-/// Which bodies witnesses may free. A witness may free a body only when enough data nodes are sure to keep it, and a
-/// data node is sure to keep those bodies in use that its newest Raft snapshot covers.
+/// Which bodies witnesses may free.
+///
+/// A data node *covers* the entries up to its newest Raft snapshot: even right after a restart, it knows that they are
+/// committed, and has those of their bodies that files use. The *horizon* is an index that enough data nodes cover to
+/// be a majority of the voters, so the witnesses need no bodies up to there (see `raft/replica/witnesses.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The index of the entry with the membership for which the leader has computed `horizon`. The command is refused
     /// if the membership has changed since.
     pub membership: LogIndex,
-    /// For the id of each data node, the index of that node's newest Raft snapshot.
+    /// For the id of each data node, the index of that node's newest Raft snapshot. The state records these indexes,
+    /// so that the leader also knows what a node covers while that node is down.
     pub snapshots: BTreeMap<u64, LogIndex>,
     /// Witnesses may free all bodies up to this index.
     pub horizon: LogIndex,

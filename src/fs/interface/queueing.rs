@@ -18,17 +18,20 @@ pub(crate) struct Queueing<'a> {
     /// client.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// A queued command must not fail, so a delegation reserves a part of each quota above its inodes. That part
-    /// suffices for the data that a queue carries. But a link, a move to another directory, or an `Allocate` can need
-    /// any number of bytes of a quota without carrying them. Such a command is not queued below a quota.
+    /// The command is not queued if a directory above its inodes has a quota, because the quota might refuse it.
+    ///
+    /// A queued command must not fail. So a delegation reserves a part of each such quota, enough for the data that a
+    /// queue carries. But a link, a move to another directory, or an `Allocate` carries no data, and can still charge
+    /// any number of bytes to a quota.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
 
 /// The file to which a command may give a new version.
 ///
-/// The client sends several queued commands in one log entry. A version is the index of an entry, and no two regular
-/// files may have the same version. So the commands in one entry may give a new version to only one such file.
+/// No two regular files may have the same version, so that the version in a compare-and-swap identifies one content.
+/// But a version is the index of a log entry, and the client sends several queued commands in one entry. So the
+/// commands in one entry may give a new version to only one regular file.
 pub(crate) enum Versions<'a> {
     Nothing,
     /// The file that the command creates.
@@ -49,9 +52,9 @@ pub(crate) enum Exception<'a> {
     Directory(&'a Location),
     /// A link is not queued if this file would get more names than a borrowed file may have.
     ManyNames(Ino),
-    /// A file without a name is not created through the queue if the client has a scoped certificate. Such a file has
-    /// no path by which the node could check the scope. So the node permits access only if it has seen the client use
-    /// the file, and it would not see a queued creation.
+    /// A client with a scoped certificate does not queue the creation of a file without a name, because it could not
+    /// read that file later. A node checks the scope by a file's path. For a file without a path, the node relies on
+    /// its own record of the files that the client has used, and a queued creation does not enter that record.
     ScopedCertificate,
 }
 

@@ -1,5 +1,8 @@
-//! Results of commands. Replies and refusals are both replicated: all replicas return the same, and a request that is
-//! retried gets the result of its first execution.
+//! Results of commands. The state machine computes them, so all replicas return the same reply or refusal, and a
+//! request that is retried gets the result of its first execution.
+//!
+//! The exceptions are [`Refusal::NoSpace`] and [`Refusal::ReadOnly`], which a node returns without proposing the
+//! command.
 
 use super::delegation::Blocked;
 use super::snapshot::Shortage;
@@ -9,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Result of applying a request.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// The command was executed.
+/// The result of a command that was not refused. All replies but [`Reply::Aborted`] mean that it was executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Done,

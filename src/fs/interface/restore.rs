@@ -17,14 +17,16 @@
 //!
 //! * `directory` is its parent: `/app` in the first example, and `/` if `/app` does not exist.
 //! * `name` is its hidden name in `directory`.
-//! * `inner` is its inode. The step is refused as `Raced` if `name` refers to another inode by then.
+//! * `inner` is its inode. The step is refused if `name` refers to another inode by then.
 
 use super::arguments::{AttributeChanges, NewNode, Quota};
 use super::types::{Ino, Name};
 use serde::{Deserialize, Serialize};
 
-/// A step of a restore. Quotas can refuse only the last step, because until then, the restored tree needs its space in
-/// addition to the tree that it will replace.
+/// A step of a restore.
+///
+/// While the hidden tree is being built, the old tree still exists, and the two together may exceed a quota into which
+/// each would fit. So only the last step checks the quotas, as if the old tree were deleted already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
     /// Create an inode with the attributes in `changes`. A file gets the body, of `length` bytes, as its content.

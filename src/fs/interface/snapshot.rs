@@ -1,14 +1,15 @@
 //! Snapshots of the tree, as plain data.
 //!
-//! An inode in a snapshot has an inode number of its own, which is made from the number of the snapshot and the inode's
-//! number in the *live tree*, the current one. So queries, reads, caches and copies need no parameter for the snapshot.
-//! The cost is that a cluster takes no more snapshots once it has created 2⁴² inodes. Such an inode number has these
-//! bits:
+//! The *live tree* is the tree that programs change, as opposed to its snapshots. An inode in a snapshot has an inode
+//! number of its own, so that queries, reads, caches and copies need no parameter for the snapshot. That inode number
+//! has these bits:
 //!
 //! ```text
 //! bit 60   bits 42 to 59                bits 0 to 41
 //! 1        the number of the snapshot   the number of the inode in the live tree
 //! ```
+//!
+//! Only 42 bits remain for the inode. So a cluster takes no more snapshots once it has created 2⁴² inodes.
 
 use super::types::{Attributes, ClusterTime, FileKind, Ino, LogIndex, Name, Timestamp};
 use bytes::Bytes;
@@ -38,8 +39,8 @@ impl Ino {
 
     /// The number of the snapshot that this inode is in. `None` for an inode of the live tree.
     pub fn snapshot(self) -> Option<u32> {
-        // The quotient is 1 exactly if bit 60 is set, and no higher bit is.
-        let is_in_snapshot = self.0 / IN_SNAPSHOT == 1;
+        let marker_and_higher_bits = self.0 & !(INODE_MASK | u64::from(NUMBER_MASK) << INODE_BITS);
+        let is_in_snapshot = marker_and_higher_bits == IN_SNAPSHOT;
         let number = (self.0 >> INODE_BITS) as u32 & NUMBER_MASK;
         is_in_snapshot.then_some(number)
     }
@@ -105,8 +106,8 @@ pub enum SnapshotCommand {
 pub enum Verdict {
     #[default]
     Fits,
-    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. Each schedule keeps its newest
-    /// snapshot. If a schedule takes the new snapshot, then the new snapshot is the one that this schedule keeps.
+    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. The newest snapshot of each
+    /// schedule is spared, except for the schedule that is taking this snapshot, and so is about to have a newer one.
     FitsWithout(LogIndex),
     /// The snapshot does not fit.
     Lacks(Shortage),

@@ -1,8 +1,9 @@
 //! Queries about snapshots, and about the files in them.
 //!
-//! A file in a snapshot has an inode number of its own, which combines the number of the snapshot with the file's
-//! number in the live tree. The snapshot's tree itself still uses the live numbers. So a query about such a file is
-//! translated to the live number, and answered from the snapshot's tree. The numbers in the answer are translated back.
+//! A file in a snapshot has an inode number of its own, which combines the snapshot's number with the file's *live
+//! number*: its inode number in the live tree, outside all snapshots. The snapshot's tree is a clone of the live tree,
+//! and stores the file under the live number. So a query about such a file is translated to the live number, and
+//! answered from the snapshot's tree. The inode numbers in the answer are translated back.
 
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
@@ -10,8 +11,11 @@ use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
-    /// The snapshots that contain the directory `ino`, oldest first. A directory can move, so a snapshot counts only if
-    /// `ino` is at or below the directory `within` in that snapshot. Both are numbers of the live tree.
+    /// The snapshots in which the directory `ino` is at or below the directory `within`, oldest first. Both arguments
+    /// are live numbers.
+    ///
+    /// `within` is the top of what the client may see, such as the scope of its certificate. If `ino` was moved into
+    /// that scope, the client must not get the snapshots from the time when `ino` was still outside.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
         let mut entries = Vec::new();
         for Snapshot { record, tree, .. } in self.snapshots.all() {
@@ -25,9 +29,11 @@ impl State {
         entries
     }
 
-    /// A mount shows the snapshots of each directory under the name `.snapshots`, unless a real entry has that name.
-    /// This finds the path of a real directory that hides the snapshots in this way and is empty, so that the user can
-    /// be advised to remove it. `None` if there is no such directory, or no snapshot.
+    /// The path of an empty directory named `.snapshots`. `None` if there is no such directory, or no snapshot.
+    ///
+    /// A mount shows the snapshots of each directory under that name, unless the tree stores an entry with the name. A
+    /// call such as `chmod .snapshots` can create an empty stored directory by accident, which then hides the
+    /// snapshots. The user is advised to remove it.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;

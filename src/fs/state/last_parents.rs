@@ -33,12 +33,18 @@ impl LastParents {
     /// If the inode is a directory that is still the last parent of other items, its own item stays. A later call
     /// removes that item together with the last of these children.
     pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
-        while !self.child_counts.contains_key(&ino) {
+        loop {
+            let is_needed_as_parent = self.child_counts.contains_key(&ino);
+            if is_needed_as_parent {
+                return;
+            }
             let Some(parent) = self.parents.remove(&ino) else { return };
-            match self.child_counts.get(&parent).copied() {
-                Some(count @ 2..) => self.child_counts.insert(parent, count.saturating_sub(1)),
-                _ => self.child_counts.remove(&parent),
-            };
+            let siblings = self.child_counts.get(&parent).map_or(0, |count| count.saturating_sub(1));
+            if siblings > 0 {
+                self.child_counts.insert(parent, siblings);
+            } else {
+                self.child_counts.remove(&parent);
+            }
 
             // A parent that was deleted has stayed only for its children, so it may be the next to go.
             if exists(parent) {

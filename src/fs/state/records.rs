@@ -49,7 +49,7 @@ pub struct Session {
     pub(crate) label: Arc<str>,
     /// The cluster time of the last request that has renewed the session.
     pub(crate) last_seen: ClusterTime,
-    /// The lowest sequence number whose reply the client may still need.
+    /// The client numbers its requests. This is the lowest number of a request whose reply the client may still need.
     pub(crate) first_outstanding: Sequence,
     /// How many replies the state keeps for the session, in case the client repeats a request.
     pub(crate) kept: u32,
