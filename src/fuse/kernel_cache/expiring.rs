@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// The limit of entries. Most entries record an answer that the kernel caches for a short time, and a mount cannot give
-/// so many answers within that time.
+/// Bounds the memory of one map. The limit is not meant to be reached: a typical map gets one short-lived entry for a
+/// reply to the kernel, and a mount cannot send so many replies before the first entries expire.
 const ENTRIES_MAX: usize = 100_000;
 /// How often expired entries are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,7 +1,12 @@
 //! Whether an inode's history allows the kernel to [cache its name](crate::kernel_cache::names).
 //!
-//! The reply to a lookup can let the kernel cache the name for a short time. That time begins only when the thread
-//! that has asked runs again and processes the reply, which may be much later.
+//! A program's thread that looks up a name sleeps until the mount replies. When the thread runs again, which may be
+//! much later, it *processes* the reply: it updates the kernel's cache. The reply can let the kernel cache the name for
+//! a short *cache time*, which begins only then.
+//!
+//! The mount cannot safely make the kernel drop a cached name, but can only wait until the name has expired. So the
+//! kernel may cache a name only if the mount will notice each change of it ([`KernelInode::note_lookup`]), and can tell
+//! when its cache time has begun ([`KernelInode::may_delay_lookup`]).
 
 use super::known::{DecisiveAttributes, KernelInode};
 use keelfs_fs::Location;
@@ -26,21 +31,28 @@ impl KernelInode {
         if former_hash.is_some_and(|former| former != hash) {
             self.note_move();
         }
-        // The decisive link count of a directory is 0, so a directory never counts as having several names.
+        // A directory has only one name, whatever its link count. `DecisiveAttributes::of` sets that count to 0.
         let has_other_names = DecisiveAttributes::of(&self.newest).nlink > 1;
         !has_other_names && !self.has_moved_lately()
     }
 
-    /// Whether a thread may sleep while it processes the reply to its lookup, before the name's cache time begins.
+    /// Whether a thread may fall asleep again in the middle of processing the reply to its lookup. If so, the kernel
+    /// may not cache the name. `is_open`: a program has the file open.
     ///
-    /// The mount takes any sleep of the thread as proof that the cache time has begun. If the thread can sleep earlier,
-    /// that proof is wrong, so the kernel may not cache the name.
+    /// The kernel does not report when a cache time begins. So the mount watches the thread in `/proc`: once the thread
+    /// has woken up and sleeps again, the mount assumes that it has processed the reply. That can go wrong:
+    ///
+    /// 1. The thread wakes up, and sleeps again before it has stored the name, for example to wait for memory.
+    /// 2. The mount sees that sleep, waits for the cache time, and takes the name for expired.
+    /// 3. Another client removes the name.
+    /// 4. The thread continues, and the kernel caches the removed name.
     pub fn may_delay_lookup(&self, is_open: bool) -> bool {
         // At the first lookup, the kernel creates its own inode, and may wait for memory. The kernel has that inode
-        // already if an earlier lookup has left the hash of a name, or if it has asked for the inode's attributes.
+        // already if there was an earlier lookup, or if the kernel has asked for the inode's attributes.
         let is_new = self.name.hash.is_none() && !self.caching.is_created;
-        // Until the attributes have settled, the size or the modification time may be new to the kernel. The thread
-        // then waits to drop the file's cached pages. An open file can get such pages at any moment.
+        // If the reply has a size or a modification time that is new to the kernel, the thread drops the file's cached
+        // pages, and may have to wait for them. An open file can get such pages at any moment. Nothing is new once the
+        // attributes are *settled*, which means that the kernel certainly has the newest ones.
         let may_drop_pages = (is_open || self.uses_pages()) && !self.caching.is_settled;
         is_new || may_drop_pages
     }
@@ -53,11 +65,13 @@ impl KernelInode {
         self.name.moved.is_some_and(|moved| self.now < moved + STABLE_TIME)
     }
 
-    /// Whether the kernel certainly has the newest mode, owner and number of links.
+    /// Whether the kernel certainly has the newest mode, owner and number of links. That matters where names are
+    /// cached: a cached name causes no lookup, so the mount has no occasion to repeat the kernel's permission check.
     pub fn has_known_permissions(&self) -> bool {
         let newest = DecisiveAttributes::of(&self.newest);
-        // `accepted` is only what the mount expects in the kernel. After another client has changed the mode or the
-        // owner, the kernel may have discarded the reply with the new values. `needs_recheck` is true in that case.
-        self.accepted.permissions == newest.permissions && self.accepted.nlink == newest.nlink && !self.needs_recheck()
+        let has_sent_newest = self.accepted.permissions == newest.permissions && self.accepted.nlink == newest.nlink;
+        // The kernel can discard a reply without telling the mount. `needs_recheck` says that it may have discarded the
+        // reply with another client's change of the mode or the owner.
+        has_sent_newest && !self.needs_recheck()
     }
 }
