@@ -37,7 +37,8 @@ pub struct Fired {
     pub failed_syncs: u64,
     /// Calls that failed with ENOSPC.
     pub full: u64,
-    /// Calls that asked for the free space while the disk had a limited capacity.
+    /// Calls that asked for the free space while the disk had a limited capacity. A process can notice a full disk in
+    /// this way too, without ever getting ENOSPC.
     pub free_space_reports: u64,
     /// Power failures during a change or a sync.
     pub halts: u64,
@@ -79,8 +80,8 @@ pub enum Change {
         name: String,
         inode: u64,
     },
-    /// A crash may keep a rename but lose earlier changes, so that `from` is another file by then. `inode` makes sure
-    /// that the new name still goes to the right file.
+    /// Move the file `inode` from one name to another. The name `from` alone would not identify the file: a crash may
+    /// keep the rename, but lose the earlier change that gave the file that name.
     Rename {
         from: String,
         to: String,
