@@ -38,7 +38,8 @@ pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched(metrics, node)?))
 }
 
-/// For each other member, the bytes of the entries up to `applied` that it lacks. Purged entries are not counted.
+/// For each other member, how many bytes it has to catch up: those of the entries that it lacks, up to this node's
+/// `applied` index. A member of unknown progress counts as lacking all entries. Purged entries are not counted.
 pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
     let Some(matched_by_node) = &metrics.replication else { return BTreeMap::new() };
     let others = matched_by_node.iter().filter(|(node, _)| **node != metrics.id);
@@ -48,7 +49,7 @@ pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex)
 }
 
 /// The voter that should lead after this node: the one with the smallest lag among those that have responded within the
-/// time `within`, and fulfil the caller's condition `able`.
+/// time `within`, and fulfil the caller's condition `able`. A voter of unknown lag is the last choice.
 pub fn successor(metrics: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let voters = Voters::of(&metrics.membership_config).all();
     let responding = responding(metrics, within);

@@ -1,10 +1,10 @@
 //! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which bodies are damaged.
 //!
-//! The scrub verifies all stored data in one *pass* after the other. It keeps these two facts in *sidecar files*, small
-//! files beside the log's segments.
+//! The scrub verifies all stored data in one *pass* after the other. A pass over a terabyte takes days, so it must not
+//! begin again at each start. And a restart must not end the warning about damage that is not repaired.
 //!
-//! A pass over a terabyte takes days, so it must not begin again at each start. Both files are only hints: they are not
-//! synced, and a file that is missing or unreadable counts as empty.
+//! So the progress and the damage are each saved in a *sidecar file*, a small file beside the log's segments. Both
+//! files are only hints: they are not synced, and a file that is missing or unreadable counts as empty.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -23,7 +23,7 @@ const DAMAGED_ENTRIES_MAX: usize = 24;
 pub struct ScrubProgress {
     /// The entry at which the current pass continues. `None`: no pass is in progress.
     pub next: Option<u64>,
-    /// How many damaged parts the pass has found before that entry, and has not repaired.
+    /// How many damaged or missing entries and bodies the pass has found before `next`, and has not repaired.
     pub unrepaired: u64,
     /// When a pass last ended, in seconds since 1970. `None`: none has ended yet.
     pub ended_seconds: Option<u64>,
