@@ -1,7 +1,12 @@
 //! The poll of open files: a node finds out which files are open on the mounts that use it.
 //!
-//! A node cannot call its mounts. But each mount asks its node for orphans once a second. So the node starts a *poll*,
-//! which lasts two seconds. During the poll, the response about orphans also asks the mount to send `ReportOpenFiles`.
+//! A node cannot send requests to its mounts. It can only put a question into a response, and uses the response to a
+//! request that each mount sends once a second anyway: the request for the list of orphans.
+//!
+//! 1. The node starts a *poll*, which lasts two seconds.
+//! 2. During the poll, each response with the orphans also asks the mount to send `ReportOpenFiles`.
+//! 3. The reports that have arrived by the end of the poll are its result.
+//!
 //! The result is only a hint for users: it lacks the mounts that are slow, cut off, or of an earlier release.
 
 use keelfs_fs::{Ino, SessionId};
