@@ -3,9 +3,9 @@
 //! An encoded value does not describe its own layout. So callers store a format version beside it, in the record of the
 //! log, the network frame or the Raft snapshot that contains the value.
 //!
-//! Damaged input may claim a huge length. So decoding fails once the decoded numbers and strings exceed
-//! [`VALUE_BYTES_MAX`]. That bounds the memory only roughly: the limit is the same for short and for long input, and it
-//! does not count what collections need beyond their items.
+//! Damaged input may claim a huge length, for which the decoder would allocate memory. So decoding fails once the
+//! decoded numbers and strings exceed [`VALUE_BYTES_MAX`]. That bounds the memory only roughly: even an input of a few
+//! bytes may claim that much, and what collections need beyond their items is not counted.
 //!
 //! bincode is no longer maintained, so its version is pinned. The fixtures of the tests contain encoded values, which a
 //! replacement for bincode must encode to the same bytes.

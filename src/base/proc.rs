@@ -4,8 +4,10 @@
 //! called, for example, and whether the process is exiting.
 //!
 //! A thread may end at any moment, or be hidden from this process, so each function has a result for that case. The id
-//! 0 means an unknown thread: FUSE gives it for a caller outside the mount's pid namespace. Of a thread's files in
-//! `/proc`, only `stat` can block its reader: it does so while the process is in `execve`.
+//! 0 means an unknown thread: FUSE gives it for a caller outside the mount's pid namespace.
+//!
+//! Take care with a thread's file `stat`: [`read`] and [`parse`] block on it while the thread's process is in `execve`.
+//! The thread's other files do not block their reader.
 
 use procfs_core::FromRead;
 use std::path::PathBuf;
@@ -124,9 +126,9 @@ pub fn process_of(tid: u32) -> Option<u32> {
     if tid == 0 {
         return Some(0);
     }
-    // The main thread has the id of its process, so its status need not be read. tgkill(2) takes the ids of a process
-    // and of one of its threads, so with the same id twice, it succeeds only for a main thread.
-    // It also fails for a main thread that this process may not signal. The status gives the right id in that case too.
+    // Reading the status is not needed for a main thread, which has the id of its process. tgkill(2) takes the ids of a
+    // process and of one of its threads, so with the same id twice, the call succeeds only for a main thread. If this
+    // process may not signal that main thread, the call fails, and the status gives the same id.
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
