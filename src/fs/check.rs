@@ -34,7 +34,7 @@ impl State {
         self.check_versions()?;
         self.check_tree()?;
         self.check_folder_deadlines()?;
-        self.check_owners()?;
+        self.check_inodes_exist()?;
         self.check_holds()?;
         self.check_sessions()?;
         self.check_nodes()?;
@@ -50,7 +50,8 @@ impl State {
             records().map(|record| &record.name).all_unique() && records().map(|record| record.number).all_unique();
         ensure("I22", are_unique, || "two snapshots have the same name or number".into())?;
 
-        // Each snapshot is compared with the next newer tree, beginning with the live tree.
+        // Go from the newest snapshot to the oldest. `newer` is first the live tree, and then the snapshot of the
+        // previous round, so it is always checked already.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let in_snapshot =
                 |broken: Broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken };
@@ -85,7 +86,8 @@ impl State {
             changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino));
         }
 
-        // Two derived indexes have one item for each dentry, and a third lists the bodies to which extents refer.
+        // The derived indexes `cookies` and `links` must have one item for each dentry. The index `bodies` must list
+        // each body to which an extent refers.
         let has_all_names = derived.cookies.len() == dentries.len() && derived.links.len() == dentries.len();
         let has_bodies =
             |ino: &Ino| self.extents_of(*ino).all(|(_, extent)| derived.bodies.contains_key(&extent.index));
@@ -111,8 +113,8 @@ impl State {
             return ensure("I1", items == [0; 4], || format!("inode {} is missing", ino.0));
         };
 
-        // A cookie is the position of an entry in listings. An entry whose cookie the directory has not given out yet
-        // is not counted, so the one comparison finds both such an entry and a wrong count.
+        // A cookie is the position of an entry in listings, and is valid if it is below the directory's next cookie.
+        // Only valid entries are counted, so the check fails for an invalid cookie as well as for a wrong count.
         let entries = self.entries_of(ino).filter(|(_, dentry)| dentry.cookie < inode.cookie_next()).count() as u64;
         ensure("I5", entries == inode.entries(), || format!("inode {} has {entries} valid entries", ino.0))?;
 
@@ -138,14 +140,15 @@ impl State {
     fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
         let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();
-        let is_only_holder = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
+        // `Share::Above` is a share in a directory above the borrowed inodes. Any other share is that of the borrower.
+        let is_share_allowed = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
 
         let queues_fit =
             queues.iter().all(|(id, queue)| self.sessions.contains(id) && queue.numbers.end <= self.next_ino);
         let delegations_fit =
             active.iter().all(|(id, delegation)| queues.contains(id) && share_count(id) == delegation.shares as usize);
         let shares_fit =
-            shares.iter().all(|((ino, id), share)| active.contains(id) && is_only_holder(*ino, *id, *share));
+            shares.iter().all(|((ino, id), share)| active.contains(id) && is_share_allowed(*ino, *id, *share));
         let all_fit = queues_fit && delegations_fit && shares_fit;
         ensure("I21", all_fit, || "the delegations do not match their sessions and inodes".into())
     }
@@ -219,6 +222,7 @@ impl State {
             let expected_names = if ino == Ino::ROOT { 0 } else { 1 };
             names == expected_names && inode.nlink == self.directory_links(ino)
         } else {
+            // A removed directory, which a program may still have open.
             names == 0 && ino != Ino::ROOT
         };
         ensure("I2", valid, || format!("inode {} has {names} names and nlink {}", ino.0, inode.nlink))
@@ -347,7 +351,7 @@ impl State {
 
     /// Check that the root exists, and that these records belong to existing inodes: extents, corrections (which
     /// defragmentation leaves), extended attributes, and the counts of the holders of orphans.
-    fn check_owners(&self) -> Result<(), Broken> {
+    fn check_inodes_exist(&self) -> Result<(), Broken> {
         let root = self.inodes.get(&Ino::ROOT).is_some_and(|inode| inode.is_directory());
         ensure("I4", root, || "the root is missing".into())?;
 
@@ -389,16 +393,19 @@ impl State {
             ensure("I8", valid, || format!("{id:?} counts {} replies but has {count}, or an old one", session.kept))?;
         }
 
-        // No other record about a session may outlast the session.
+        // No other record about a session may outlast the session: its chosen lifetime, its *courtesy* (the extra time
+        // for which the session of a silent mount lives on), and its registration as a mount.
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("courtesy of a missing session: {stray:?}"))?;
         let stray = self.outages.mounts.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
+        // Nor may the incident of a program that is still fenced. Only the incident of a restarted program may stay.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
+        // Each kept reply must belong to one of the sessions that the loop above has checked.
         let stray =
             self.replies.iter().find(|((id, _), _)| !self.session_exists(*id) && !self.outages.ended.contains(id));
         ensure("I8", stray.is_none(), || format!("reply of a missing session: {stray:?}"))

@@ -41,8 +41,10 @@ impl State {
             Command::Lock { ino, mode: LockMode::Unlock, .. } => {
                 self.inode(*ino)?;
             }
-            // A new lock needs more: the inode must exist, and must not be a temporary file that has expired.
+            // A new lock is also refused on a temporary file that has expired, but is still open. Other programs would
+            // create a new file at its name, and lock that one, so this lock would exclude none of them.
             Command::Lock { ino, .. } => self.check_lockable(*ino)?,
+            // `CancelLock` and `ReleaseOwner` need no inode.
             _ => {}
         }
         self.locks.apply(entry.session, command)

@@ -1,9 +1,11 @@
 //! The records about witnesses: voters that keep a body only until enough data nodes have it.
 //!
-//! A witness may free all bodies up to a log index, the *horizon*. A data node whose Raft snapshot has reached an index
-//! keeps all bodies up to there that files still use: it *covers* that index. The horizon rises to an index when the
-//! data nodes that cover it are a majority of the voters. The state does not know which members vote, so the leader
-//! computes the horizon, and proposes it as a [`Coverage`].
+//! A witness may free all bodies up to a log index, the *horizon*. It may do so only if enough data nodes keep those
+//! bodies. A data node is sure to keep the bodies in use up to the index of its newest Raft snapshot: the node *covers*
+//! that index. The horizon rises to an index when the data nodes that cover it are a majority of the voters. Then every
+//! majority contains a node that has the bodies.
+//!
+//! The state does not know which members vote, so the leader computes the horizon, and proposes it as a [`Coverage`].
 //!
 //! The state has these records (`witnesses`) only once the first witness has got its id. They are in an `Arc`, which
 //! clones of the state share until one of them changes the records.
@@ -48,11 +50,10 @@ impl State {
     /// horizon nor the index that a node covers ever falls.
     pub(super) fn record_coverage(&mut self, index: LogIndex, coverage: &Coverage) -> Outcome {
         let witnesses = self.witnesses.as_mut().map(Arc::make_mut).ok_or(Refusal::Invalid)?;
-        // Both fields `membership` are the log index of a change of the members. If the members have changed since the
-        // leader computed the horizon, the data nodes that cover the horizon may no longer be a majority of the voters.
+        // The leader has computed the horizon for the members as of the entry `coverage.membership`. If a later entry
+        // has changed the members, the data nodes that cover the horizon may no longer be a majority of the voters.
         let is_outdated = coverage.membership < witnesses.membership;
-        // The leader has computed the horizon before the entry `index` existed, so no Raft snapshot had reached
-        // `index`.
+        // A correct horizon is below `index`: it comes from Raft snapshots that were written before this entry existed.
         let is_impossible = coverage.horizon >= index;
         if is_outdated || is_impossible {
             return Err(Refusal::Invalid);

@@ -40,7 +40,8 @@ pub struct ClientActivity {
     pub load: Load,
 }
 
-/// Whether a client is a mount. A mount says so with [`Command::RegisterMount`](crate::Command::RegisterMount).
+/// Whether a client is a mount. A mount *registers* with [`Command::RegisterMount`](crate::Command::RegisterMount). A
+/// mount that has not registered is recognized by the label of its session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientKind {
     /// A mount that has registered.
@@ -70,8 +71,9 @@ pub struct PathActivity {
 pub struct DeletedFilesFilter {
     /// Selects these inodes, and everything that is or was below them.
     pub within: Vec<Ino>,
-    /// Also selects all deleted directories whose parent was this directory, with their files. This serves a restore
-    /// whose target directory was deleted earlier. The state does not keep the names of deleted directories, so the
-    /// filter cannot select that one directory by its name.
+    /// Also selects all deleted directories whose parent was this directory, with their files.
+    ///
+    /// Suppose that `/srv/app` was deleted, and is now restored. The state knows the parent of a deleted directory, but
+    /// not its name. So the client cannot select the old `/srv/app` alone, and gives the inode of `/srv` here.
     pub directories_in: Option<Ino>,
 }

@@ -30,9 +30,9 @@ pub struct Request {
     pub session: SessionId,
     /// The number of the request within its session. A retry has the same number, and gets the stored reply.
     pub sequence: Sequence,
-    /// The lowest sequence number for which the client still awaits a reply. It has a reply to each earlier request, or
-    /// has abandoned it. So the state machine deletes the stored replies to those requests, and no longer executes
-    /// them.
+    /// The lowest sequence number for which the client still awaits a reply. Each earlier request has got its reply, or
+    /// the client has abandoned it. So the state machine deletes the stored replies to the earlier requests, and no
+    /// longer executes those requests.
     pub first_outstanding: Sequence,
     pub credentials: Credentials,
     pub command: Command,
@@ -51,8 +51,10 @@ impl Request {
     }
 }
 
-/// A change of the state. Commands are encoded by their position, so new ones are added at the end. That is why the
-/// first groups are by subject, and the later groups by the format of the state that has added them.
+/// A change of the state.
+///
+/// A command is encoded by the position of its variant, so new variants must be added at the end. The oldest commands
+/// are grouped by subject. Each later group has the commands that one format of the state has added.
 ///
 /// A name such as `user.keelfs.ttl` in a comment is the extended attribute by which programs request the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +64,8 @@ pub enum Command {
     OpenSession {
         label: String,
     },
-    /// Keep the session alive, and report that its programs do not have the orphans in `closed` open.
+    /// Keep the session alive. `closed` lists orphans (inodes without a name) that no program of the session has open.
+    /// An orphan is deleted when no session may have it open any more.
     KeepAlive {
         closed: Vec<Ino>,
     },
@@ -249,8 +252,8 @@ pub enum Command {
         mode: u32,
         umask: u32,
     },
-    /// As `Link`, but the inode may be without a name, like a file from `MakeNameless`. The state machine does not
-    /// check whether such an inode may get a name: the proposer must do that.
+    /// As `Link`, but the inode may be without a name. This is meant for a file from `MakeNameless`, but the state
+    /// machine also accepts a deleted file. The proposer must check that the inode is not a deleted one.
     LinkNameless {
         ino: Ino,
         parent: Ino,
@@ -302,13 +305,13 @@ pub enum Command {
     },
     /// Execute several steps together, or none. The reply is `Committed` or `Aborted`.
     ///
-    /// No two files may have the same version, so only one changed file gets the index of this entry. The other changed
-    /// files take over the versions of the transaction's pieces. But a file's version must never fall. So if these
-    /// files have changed since the pieces were staged, the transaction may be refused as `Raced`.
+    /// The transaction may be refused as `Raced` if its files have changed since its pieces were staged.
+    /// [`Transaction::spares`] explains why, and how the client then succeeds.
     Transaction(Box<Transaction>),
 
     // --- since format 8
-    /// As `Put`, but the new content is not a body. It is that of `source`, another file in `parent`, which is removed.
+    /// As `Put`, but the new content comes from another file in `parent` instead of a body. `source` has the name and
+    /// the inode of that other file, which is removed.
     PutFile {
         parent: Ino,
         source: (Name, Ino),
@@ -317,8 +320,10 @@ pub enum Command {
         expiry: ExpiryChange,
         mode: u32,
     },
-    /// Changes nothing in the state. But after the barrier, the leader refuses the commands that clients had sent
-    /// before the barrier. So the delayed writes of a program that has lost a lock are not executed.
+    /// Make the leader refuse all commands that clients had sent before this one. The state does not change.
+    ///
+    /// A program that ran under a lock may have given up on a write that is still on its way. The client sends this
+    /// command before it releases the lock, so that the write does not take effect under the next holder.
     Barrier,
 
     // --- since format 9
@@ -343,8 +348,8 @@ pub enum Command {
     Rewrite(Rewrite),
 
     // --- since format 13
-    /// Mark the session of this request as that of a mount. Such a session may outlive its lifetime while no other
-    /// client needs what the session holds.
+    /// Mark the session of this request as that of a mount. If a mount is silent for longer than its session's
+    /// lifetime, the session may live on while no other client needs what it holds, such as a lock.
     RegisterMount(MountProfile),
     /// A mount reports the programs that have lost a lock or changes: all that are fenced now, and those that the mount
     /// has restarted since its last report.
@@ -431,8 +436,10 @@ fn encode_nested<S: Serializer>(command: &Command, serializer: S) -> Result<S::O
 fn decode_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
     let encoded = Bytes::deserialize(deserializer)?;
     let last_allowed = codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?;
-    // The first byte of an encoded command is the position of its variant.
-    if encoded.first() > last_allowed.first() {
+    // The first byte of an encoded command is the position of its variant. Empty input passes this check, and fails to
+    // decode below.
+    let is_later_variant = encoded.first() > last_allowed.first();
+    if is_later_variant {
         return Err(de::Error::custom("this command cannot be queued"));
     }
     codec::decode("change", &encoded).map_err(de::Error::custom)

@@ -96,7 +96,8 @@ impl Event {
         self.sites().fold(EVENT_BYTES, |sum, site| sum.saturating_add(site.path.len()))
     }
 
-    /// Whether this event also concerns everything below its paths: it is a rename or a rescan of a directory.
+    /// Whether anything below the paths of this event may have moved or changed. That is certain for the rename of a
+    /// directory, and a watcher must assume it for the rescan of a directory.
     pub fn moves_subtree(&self) -> bool {
         self.file == FileKind::Directory && matches!(self.kind, EventKind::Rename { .. } | EventKind::Rescan)
     }
@@ -112,8 +113,8 @@ impl Event {
         match (old_site, site) {
             // A rename within the watched directory.
             (Some(from), Some(site)) => shown.push(with(EventKind::Rename { from }, site)),
-            // A rename out of the watched directory. An inode that the rename has replaced was outside, and is not
-            // shown.
+            // A rename out of the watched directory. If the rename has replaced an inode at its new name (`deleted`),
+            // that inode was outside the watched directory, so the watcher must not learn of it.
             (Some(from), None) => shown.push(Event { deleted: None, ..with(EventKind::Remove, from) }),
             // A rename into the watched directory. If a directory arrives, the watcher does not know what is in it.
             (None, Some(site)) if self.renamed_from().is_some() => {

@@ -9,7 +9,8 @@ use super::types::{Ino, SessionId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A delegation that its holder has not returned. Changes that the holder had queued are lost.
+/// A delegation that its holder has not returned. Any changes that the holder had queued are lost, or with
+/// [`LossCause::Silent`], are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     pub session: SessionId,
@@ -49,8 +50,8 @@ pub enum Defect {
     NotHeld(Ino),
     #[error("its time is invalid, ahead of the leader's clock, or before the last change")]
     Time,
-    /// The holder numbers its new inodes itself, and must use the numbers that the cluster has reserved for it in
-    /// order.
+    /// The holder numbers its new inodes itself, from a range that the cluster has reserved for it. Each new inode must
+    /// get the next number of that range.
     #[error("it does not use the next number for a new inode")]
     Number,
     /// A file's version is the index of an entry, and no two files may have the same version.

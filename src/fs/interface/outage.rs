@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first format in which mounts report the programs that an outage has hit.
 ///
-/// This format also extends [courtesy](crate::COURTESY_NS), by which the session of a silent mount lives on while
-/// nobody needs what the session holds. In earlier formats, only a mount with a delegation could get courtesy.
+/// From this format on, every mount can also get [courtesy](crate::COURTESY_NS): if the mount is silent, its session
+/// lives on while nobody needs what the session holds. In earlier formats, only a mount with a delegation could.
 pub const OUTAGES_FORMAT: u32 = 13;
 
 /// What has happened to a program.
@@ -57,9 +57,9 @@ pub struct Incident {
 impl Incident {
     /// Whether the program is *stranded*: a container or service that does not work until somebody restarts it.
     ///
-    /// [`Harm`] has no variant for that, because nodes of earlier releases could not decode a new one. So a mount
-    /// reports a stranded program as `DeadMount` without a restart. That combination would otherwise mean a program
-    /// that is fenced because of a dead mount, which never happens.
+    /// A new variant of [`Harm`] would say that plainly, but nodes of earlier releases could not decode it. So a mount
+    /// reports a stranded program with a combination that has no other use: `DeadMount`, and not restarted. With the
+    /// other harms, a program that is not restarted is fenced, but no program is ever fenced because of a dead mount.
     ///
     /// The details are in `program.name`: the name of the program and what is wrong, then a semicolon, and then advice.
     pub fn is_stranded(&self) -> bool {

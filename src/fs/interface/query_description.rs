@@ -4,8 +4,8 @@
 //! for the answer, and which inodes the query reads. If one of these inodes is delegated to a mount with write-behind,
 //! the node first *recalls* the delegation, so that the mount sends its queued changes.
 //!
-//! [`Query::describe`] is one table with these properties. No property has a default, so a new query compiles only when
-//! all its properties are decided.
+//! [`Query::describe`] is one table with these properties, and with a fourth: whether nodes of all releases can decode
+//! the query. No property has a default, so a new query compiles only when all its properties are decided.
 //!
 //! The table does not say which queries a mount can answer by itself. `State::dependencies` lists the queries that a
 //! mount may cache, and `Shadow::answer` those that it answers for its delegated inodes. A new query need not be added
@@ -80,8 +80,9 @@ pub(crate) enum Needs<'a> {
     WithParent(Ino),
     /// The inode at this name, or the directory if the name is free.
     Name(Ino, &'a Name),
-    /// The inode at which the walk of this path ends, and each directory that the walk leaves by `..`. The directories
-    /// above these are not needed, because no queued change can move or remove them.
+    /// The inode at which the walk of this path ends, and each directory that the walk leaves by `..`. For `/a/b/../c`,
+    /// these are `b` and `c`. The directories above them, here `a` and the root, are not needed, because no queued
+    /// change can move or remove such a directory.
     Path(&'a [u8]),
     /// The directory, and the entries in the answer.
     Listing(Ino),
@@ -97,7 +98,8 @@ impl Query {
         match self {
             Query::Lookup { parent, name } => since(FirstRelease, Cheap, Small, Needs::Name(*parent, name)),
             Query::Resolve { path } => {
-                // The walk takes a step for each name in the path, so its work grows with the length of the path.
+                // The walk takes a step for each name in the path, and does not refuse a path that is longer than
+                // `PATH_BYTES_MAX`. Only such a path can take long.
                 let cost = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
                 since(FirstRelease, cost, Small, Needs::Path(path))
             }

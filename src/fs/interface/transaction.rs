@@ -14,10 +14,12 @@ pub struct Transaction {
     pub steps: Vec<Step>,
     /// Empty pieces that only supply versions.
     ///
-    /// A version is a log index, and no two files may have the same version. But a transaction has only one index. So
-    /// when it changes several files, the further files take over the versions of its pieces, each of which was
-    /// uploaded by an entry of its own. A file's version must never fall, so the piece must be newer than the file. If
-    /// the steps have too few pieces, or too old ones, the client adds these spare ones.
+    /// A version is a log index, and no two files may have the same version. But a transaction has only one index, so
+    /// only one changed file gets that index. Each other changed file takes over the version of a piece: the index of
+    /// the entry that uploaded the piece.
+    ///
+    /// A file's version must never fall, so a piece with version 51 is of no use to a file with version 52. If the
+    /// steps have too few pieces with versions that are high enough, the client uploads these spare ones.
     pub spares: Vec<Ino>,
 }
 
@@ -35,8 +37,8 @@ pub enum Check {
 pub enum Step {
     /// Create the file, or replace its whole content, with the contents of these pieces. `mode` is for a new file.
     ///
-    /// With `is_ephemeral`, the file is removed when the session ends. An existing file is then not overwritten, but
-    /// replaced by a new inode, because the end of the session would remove the existing file's other names too.
+    /// With `is_ephemeral`, the file loses all its names when the session ends. An existing file may have hard links,
+    /// which must stay. So an ephemeral write does not overwrite that file, but puts a new inode at the name.
     Write {
         at: Location,
         pieces: Vec<Ino>,

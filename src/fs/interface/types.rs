@@ -13,8 +13,9 @@ pub const FORMAT: u32 = 17;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
-/// From this format on, if the leader's clock is set far back, later changes get their times from that corrected clock.
-/// In earlier formats, the times of changes stand still until the clock has caught up.
+/// From this format on, the times of changes follow a clock that is corrected. Suppose that the leader's clock is an
+/// hour ahead, and is then set back: later changes get the correct time at once. In earlier formats, the state's
+/// wall-clock time never falls, so it rises by only a nanosecond for each change until the hour has passed.
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 /// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
@@ -23,7 +24,8 @@ pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 /// The first format with the commands `ReplaceStaged` and `SetNamelessExpiry`, which `keelfs update` needs for large
 /// contents and for new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
-/// From this format on, idle mounts may renew their sessions seldom, and an idle leader may propose fewer ticks.
+/// From this format on, an idle cluster writes fewer entries: idle mounts may renew their sessions less often, and the
+/// leader may propose fewer ticks.
 pub(crate) const IDLE_FORMAT: u32 = 15;
 /// From this format on, a folder for temporary files can have the word `unchanged`, with which each change of a file
 /// renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.

@@ -141,8 +141,8 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
 /// * a date, which means 00:00 UTC;
 /// * a date and a time with its zone. Fractions of a second are rounded up, so that nothing expires early.
 ///
-/// The word `inside` may follow. Then the deadline holds only inside a folder for temporary files. A backup uses that
-/// form for a file that has its deadline from its folder.
+/// The word `inside` may follow. Then the file loses the deadline when it is moved out of its folder for temporary
+/// files. A backup uses that form for a file that has got its deadline from such a folder.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     let before_inside = strip_inside(text);
     let is_inside = before_inside.is_some();
@@ -209,8 +209,8 @@ fn is_size_after_count(after: &[u8]) -> bool {
     if !is_only_digits {
         return true;
     }
-    // A plain number is a size only if it follows a space, as in `files=5 1024`. It must also not look like further
-    // digits of the count, as the last parts of `files=1 500` and `files=1 0000` do.
+    // Only digits follow the count. After a comma, as in `files=100,000`, they are never a size. After a space, they
+    // are a size in `files=5 1024`, but look like further digits of the count in `files=1 500` and `files=1 0000`.
     let looks_like_digit_group = size.len() <= 3 || size.starts_with(b"0");
     after.starts_with(b" ") && !looks_like_digit_group
 }
@@ -218,12 +218,10 @@ fn is_size_after_count(after: &[u8]) -> bool {
 /// Parse a number of files. The caller has converted the text to lower case. As in setquota(8), the suffix `k` is a
 /// thousand; `ki` is 1024.
 fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
-    match text.last() {
-        // With `b` appended, the suffixes are those of sizes: `kb` is 1000, and `kib` is 1024. The letter `i` stands
-        // here for all suffixes that end with it, such as `ki` and `mi`.
-        Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i') => parse_size(&[text, b"b"].concat()),
-        _ => parse_decimal(text),
-    }
+    // A suffix is one letter, as in `5k`, or that letter and an `i`, as in `5ki`.
+    let has_suffix = matches!(text.last(), Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i'));
+    // With `b` appended, the suffixes are the units of sizes: `5kb` is 5000, and `5kib` is 5120.
+    if has_suffix { parse_size(&[text, b"b"].concat()) } else { parse_decimal(text) }
 }
 
 /// The text after `KEY=`. `None` if the setting does not begin with this key and an equals sign.
