@@ -19,7 +19,8 @@ pub struct RefusedProcesses(Mutex<HashMap<u32, Refused>>);
 struct Refused {
     /// What the process has lost.
     harm: Harm,
-    /// When the error happened. A process that has started later has only reused the id.
+    /// When the error happened, in the unit in which `/proc` shows the start of a process. Linux reuses process ids, so
+    /// a process with this id that has started after this time is another process.
     at: Ticks,
     /// When the process counts as recovered.
     until: Instant,

@@ -16,11 +16,13 @@ pub struct KernelInodes {
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
 
-/// Marks a truncation or an allocation that may extend a file, a [resize](KernelInode::begin_resize), as running.
+/// Marks a *resize* as running: a truncation or an allocation that may extend a file. During a resize, the kernel
+/// discards the other replies with the file's attributes, and the record must [know that](KernelInode::begin_resize).
 /// Dropping the guard ends the resize, even if the request fails or is cancelled.
 pub struct ResizeGuard {
     inodes: Arc<KernelInodes>,
     ino: Ino,
+    /// The thread that has asked for the resize, and gets the reply.
     tid: u32,
 }
 
@@ -37,13 +39,14 @@ impl KernelInodes {
 
     /// Store attributes that the cluster has returned in the inode's record, and `then` use the record.
     ///
-    /// A missing record is created, and only the kernel's `forget` removes it again. So call this only for an inode
-    /// that the kernel knows, or whose lookup the mount has already counted for a reply.
+    /// A missing record is created, and would leak unless the kernel later sends `forget` for the inode. So call this
+    /// only for an inode that the kernel knows, or is about to learn from a reply. In the second case, the mount must
+    /// already have added that reply to the inode's lookup count, which `forget` counts down.
     pub fn note_attributes_then<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
         let mut inodes = self.inodes.lock();
         let now = Instant::now();
         let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now)));
-        // A record never reads the clock itself. `at` sets the time that its methods take for the present.
+        // A record never reads the clock itself, so `at` must give it the current time before each use.
         inode.at(now);
         inode.note_attributes(found);
         then(inode)

@@ -5,12 +5,17 @@
 //! in the kernel: it finds the page, and then checks the size. If the page is dropped and the size rises between these
 //! steps, the thread still uses the old page, and returns 100 zeros that the file never had.
 //!
-//! The mount has no lock that keeps such a thread out, and gets no request from it. But the thread does not sleep
-//! between its two steps. So after dropping the pages, the mount waits until `/proc` shows that each possible reader
-//! has slept, or has run in user mode. Only then does the mount raise the size.
+//! The mount has no lock that keeps such a thread out, and gets no request from it between the two steps. But there the
+//! thread neither sleeps nor returns to user mode. So after dropping the pages, the mount waits until each possible
+//! reader has done one of these two things. Only then does the mount raise the size, and reply with the new attributes.
 //!
-//! Cost: the time in user mode proves progress only for a process with one thread. So if one of several threads
-//! computes without sleeping, it delays one reply for as long as it computes, up to [`LATE_TIME`].
+//! The mount learns of the possible readers from their earlier requests: a thread usually asks for the file's
+//! attributes before it reads. But while the kernel may cache the attributes, any thread can read without a request.
+//! Such readers are *unknown*, as are the threads that the mount cannot identify.
+//!
+//! Cost: the kernel shows the time in user mode only for a whole process. In a process with several threads, the mount
+//! must therefore wait until the reader sleeps. If that reader computes without sleeping, the reply with the new size
+//! is delayed, by [`LATE_TIME`] at most.
 
 use super::times::{LATE_TIME, PROCESS_TIME};
 use crate::callers::UNKNOWN_THREAD;
@@ -19,12 +24,13 @@ use std::time::{Duration, Instant};
 
 const POLL_PAUSE: Duration = Duration::from_micros(100);
 
-/// The threads that have used a file. Each counts as a reader for [`LATE_TIME`] afterwards.
+/// The threads that have used a file. The kernel does not say when a read of cached pages has ended, so each thread
+/// counts as a reader for [`LATE_TIME`] after its use.
 #[derive(Clone, Default)]
 pub struct Readers {
     /// The id of each thread, and when it has last used the file.
     threads: Vec<(u32, Instant)>,
-    /// When threads that this mount cannot identify have last used the file.
+    /// When an unknown reader was last recorded.
     unknown: Option<Instant>,
 }
 
@@ -39,10 +45,12 @@ impl Readers {
         }
     }
 
-    /// The readers other than the thread `tid`, which waits for a reply and so is not reading.
+    /// The readers to [wait](Readers::wait) for, now that the pages are dropped. The thread `tid` is left out, because
+    /// it waits for the mount's reply, and so is not reading.
     ///
-    /// The known threads stay recorded. The unknown ones are returned only once: after the pages are dropped, they must
-    /// send another request before they read again, and that request records them anew.
+    /// This removes the record of unknown readers, because each wait for them costs a fixed time. With the pages
+    /// dropped, they must send a request before they read again, and that request records them anew. The threads with
+    /// an id stay recorded.
     pub fn take_others(&mut self, tid: u32) -> Readers {
         let now = Instant::now();
         self.threads.retain(|(_, noted)| now < *noted + LATE_TIME);
