@@ -2,8 +2,11 @@
 
 use std::io;
 
-/// An error of the disk, or damage on it. After a failed write or sync the log is closed for writing: the process must
-/// end. The comments name the exit codes with which a node then ends.
+/// An error of the disk, or damage on it.
+///
+/// A failed sync cannot be retried: the kernel marks the pages clean, so a second sync would succeed without writing
+/// them. After a failed write or sync, the log therefore accepts no more writes, and the node must end. The comments
+/// name the exit codes of a node that ends because of an error.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// A write, sync or read failed (exit code 74). `operation` is a verb: "write", "sync".

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 #[doc(hidden)]
 pub use {damage_bytes as rot, occurrences as places};
 
-/// Damage each occurrence of `bytes` in the segments of a log, by flipping a bit in the fourth byte of the occurrence.
+/// Damage each occurrence of `bytes` in the segments of a log. The flipped bit is in the fourth byte of the occurrence,
+/// so `bytes` must have at least four.
 pub fn damage_bytes(log: &Path, bytes: &[u8]) {
     flip_at(log, bytes, |_content, found_at| found_at + 3);
 }
@@ -60,8 +61,10 @@ fn flip(path: &Path, content: &[u8], position: usize) {
     file.write_all_at(&[content[position] ^ 0b100], position as u64).unwrap();
 }
 
-/// The positions at which `bytes` occur in `content`. Tests search whole segments with it. The crate of the tests is
-/// compiled without optimization, so the search is in this crate, and is never inlined into the tests.
+/// The positions at which `bytes` occur in `content`.
+///
+/// Tests search whole segments with this function, which would be slow without optimization. This crate is optimized
+/// in test builds, but the crate of the tests is not. So the function is here, and is never inlined into the tests.
 #[inline(never)]
 pub fn occurrences(content: &[u8], bytes: &[u8]) -> Vec<usize> {
     (0..content.len()).filter(|at| content[*at] == bytes[0] && content[*at..].starts_with(bytes)).collect()
