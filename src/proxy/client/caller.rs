@@ -1,9 +1,13 @@
 //! The program for which a mount sends a command.
 //!
-//! A command must not be sent again after its program was killed. For example, the program held a lock, and its write
-//! is being retried. Once the program is dead, another program may get the lock, and the late write would change that
-//! program's data. So the *front end*, here the mount's code that handles the kernel's requests, names the caller in a
-//! task-local variable, and the client checks that caller before each try.
+//! A command must not be sent again after its program was killed. Otherwise this could happen:
+//!
+//! 1. Program A holds a lock, and writes. The write reaches no node, so the client keeps trying.
+//! 2. A is killed. Program B gets the lock, and writes.
+//! 3. The client's next try succeeds, and A's write overwrites B's data.
+//!
+//! So the *front end*, the mount's code that handles the kernel's requests, names the caller in a task-local variable.
+//! Before each try, the client checks that this caller is alive.
 //!
 //! Some commands have no waiting thread, such as those that write the pages of a mapped file back. For them, the front
 //! end supplies its own test instead ([`Caller::until`]).
