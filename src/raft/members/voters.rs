@@ -28,7 +28,8 @@ impl Voters {
         self.0.iter().flatten().copied().collect()
     }
 
-    /// Whether the nodes that fulfil a condition are a majority.
+    /// Whether the nodes that fulfil a condition are a majority in each set. Without any set, the result is `true`: a
+    /// caller that may know no membership yet must check [`Voters::is_empty`] first.
     pub fn have_majority(&self, condition: impl Fn(NodeId) -> bool) -> bool {
         self.0.iter().all(|voters| voters.iter().filter(|node| condition(**node)).count() > voters.len() / 2)
     }
@@ -36,10 +37,13 @@ impl Voters {
     /// The greatest value that a majority reaches or exceeds. For example, three voters with the values 10, 20 and 30
     /// reach 20. Voters without a value do not count. `None`: no majority has a value.
     pub fn reached<T: Ord>(&self, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
-        // Both sets must reach the value, so the lower result counts. `None` is less than any value, so a set without a
-        // majority makes the result `None`.
-        let reached_by_each_set = self.0.iter().map(|voters| reached_by_set(voters, &value));
-        reached_by_each_set.min().unwrap_or(None)
+        let mut reached_by_each_set = self.0.iter().map(|voters| reached_by_set(voters, &value));
+        // Every set must reach the value, so the lowest result counts.
+        let mut lowest = reached_by_each_set.next().flatten()?;
+        for reached in reached_by_each_set {
+            lowest = lowest.min(reached?);
+        }
+        Some(lowest)
     }
 }
 

@@ -26,27 +26,32 @@ impl Replica {
     }
 
     /// The requests within the window, newest first, from the entry `last` backwards. Also returns the length of the
-    /// window, which is less than [`WINDOW`] if the entries are purged or have too many bytes.
+    /// window, so that the sums can be turned into rates. The length is less than [`WINDOW`] if the entries are purged
+    /// or have too many bytes.
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
-        // The stamp of the last applied command, and when this node has applied it. Without one, there are no requests.
+        // `newest` has the cluster time of the last applied command, and the instant at which this node applied it.
         let Some(newest) = self.parts.published.stamped() else { return (Vec::new(), WINDOW) };
-        // The age of an entry is that of the newest stamp, plus the cluster time between the two stamps.
+        // Only entries advance the cluster time, so it does not tell how long ago an entry was made. This node's clock
+        // adds the rest: if `newest` was applied 2 s ago, an entry stamped 1 s before `newest` is 3 s old.
         let newest_age = newest.at.elapsed();
+        let age_of = |cluster_ns: u64| newest_age + Duration::from_nanos(newest.cluster.0.saturating_sub(cluster_ns));
+
+        // The log returns at least one entry, whatever the limit of bytes.
+        let bytes_max = 0;
         let with_bodies = false;
         let mut requests = Vec::new();
         let mut bytes = 0;
         // The age of the oldest entry that the loop has read so far.
         let mut age = newest_age;
         for index in (0..=last).rev() {
-            // The log returns one entry, whatever the limit of bytes.
-            let mut entries = self.parts.log.entries(index, index + 1, 0, with_bodies).unwrap_or_default();
+            let mut entries = self.parts.log.entries(index, index + 1, bytes_max, with_bodies).unwrap_or_default();
             let Some(entry) = entries.pop() else {
                 // This entry was purged or cannot be read, so the window ends here.
                 return (requests, age);
             };
             // Raft's own entries contain no command.
             let Ok(Recorded::Command(stamped)) = recorded(&entry.command) else { continue };
-            age = newest_age + Duration::from_nanos(newest.cluster.0.saturating_sub(stamped.cluster.0));
+            age = age_of(stamped.cluster.0);
             bytes += entry.command.len();
             if age >= WINDOW || bytes > COMMAND_BYTES_MAX {
                 return (requests, age.min(WINDOW));

@@ -21,24 +21,26 @@ const RESPONSE_AGE_MAX: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
 
 /// Watch this node's disk until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
-    let mut has_warned = false;
+    let mut was_behind = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        // A follower refuses heartbeats once its disk has hung for `HUNG_TIME`. Waiting twice as long here ensures that
-        // a follower whose disk hangs as well is not chosen as the successor.
+        // A follower's disk may have begun to hang at the same moment as this one, and that follower must not become
+        // the successor. It refuses heartbeats after `HUNG_TIME`. After twice that time, its last response is older
+        // than `RESPONSE_AGE_MAX`, so `able_successor` leaves it out.
         let hangs = parts.syncs.stalled_time() > 2 * HUNG_TIME;
         // At most `PROPOSED_BYTES_MAX` are uncommitted. If twice as many bytes wait for this disk, most of them are
         // committed already, so other disks are faster than this one.
         let is_behind = hangs || parts.syncs.unsynced_bytes() > 2 * PROPOSED_BYTES_MAX;
-        if is_behind && !has_warned {
+        if is_behind && !was_behind {
             tracing::warn!("this node's disk hangs, or is much slower than the others; check it, and dmesg");
         }
-        has_warned = is_behind;
+        was_behind = is_behind;
         if is_behind
             && parts.metrics.read(|metrics| metrics.state.is_leader())
             && let Some(successor) = able_successor(&parts)
         {
-            // The leases that this leader has given must end before another node leads.
+            // Each lease that this leader has given promises that no other leader is elected while the lease lasts.
+            // Give no more leases, and wait until the given ones have ended.
             parts.leases.end_promises().await;
             // Fails only if Raft has stopped.
             let _ = raft.trigger().transfer_leader(successor).await;
