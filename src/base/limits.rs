@@ -76,7 +76,8 @@ pub const PATH_BYTES_MAX: usize = 4095;
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 /// What each name adds to that total besides its own length, in bytes.
 pub const EXCHANGED_NAME_BYTES: usize = 16;
-/// Replaces [`EXCHANGED_BYTES_MAX`] for the exchange that ends a restore, since format 6.
+/// Since format 6, a restore makes its exchange with a command of its own, which has this higher limit.
+/// [`EXCHANGED_BYTES_MAX`] remains the limit of the command `ExchangeEntries`.
 pub const RESTORED_BYTES_MAX: usize = 8 << 20;
 /// Highest number of *objects*, which are inodes and names, in one list for the cache of a mount. A node sends two
 /// kinds of such lists:
@@ -85,11 +86,12 @@ pub const RESTORED_BYTES_MAX: usize = 8 << 20;
 /// * The *dependencies* of an answer: the objects whose change would outdate it. If there are more, the mount does not
 ///   cache the answer.
 pub const OBJECTS_MAX: usize = 8192;
-/// Highest number of a file's names among the dependencies of an answer about that file. For the file's further names,
-/// the answer depends on their directories instead.
+/// Highest number of a file's names among the dependencies of an answer about that file. If the file has further names,
+/// the answer depends on their directories instead, because an entry that touches a name also touches its directory.
 ///
 /// The number must not be below 16. Mounts of earlier releases let the kernel cache an answer that has at most 16
-/// dependencies, and assume that no directory is among them.
+/// dependencies, and assume that no directory stands for a name in it. That holds, because a directory is listed only
+/// in addition to 16 names.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
 /// Highest number of directories that stand for a file's further names. If a file has names in more directories, mounts
 /// cache no answers about the file.
@@ -146,8 +148,8 @@ pub const MOUNT_PROFILE_BYTES_MAX: usize = 512;
 pub const ACTIVE_CLIENTS_MAX: usize = 500;
 /// A report of the cluster's activity lists so many of the busiest paths.
 pub const ACTIVE_PATHS_MAX: usize = 30;
-/// After a restore, a client asks which mounts still use the replaced files. The node examines so many orphans of each
-/// mount for that.
+/// The files that a restore has replaced become *orphans*: they have no name, but mounts may still have them open. To
+/// tell which mounts may still use such a file, a node examines at most so many orphans for each mount.
 pub const ORPHANS_EXAMINED_MAX: usize = 10_000;
 /// The times that a mount may choose for how long it can be silent without losing its delegation, in nanoseconds: from
 /// ten seconds to an hour. A shorter time could pass during an election.
@@ -174,9 +176,12 @@ pub const DIFFERENCES_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
 pub const TRANSACTION_STEPS_MAX: usize = 128;
 /// Largest total of the contents that one transaction writes, in bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
-/// Highest number of *pieces* of one transaction. A client uploads the contents before the transaction, in pieces of at
-/// most one body. Beyond the full pieces, each step may need two more: a short piece for the end of its file, and an
-/// empty piece whose log index becomes the file's version.
+/// Highest number of *pieces* of one transaction. A client uploads the contents before the transaction, each piece as
+/// the body of an entry of its own. Beyond the full pieces, each step may need two more:
+///
+/// * A short piece for the end of its file.
+/// * An empty piece that only supplies a version. Each changed file needs a log index of its own as its version, but
+///   the transaction has only one index. So the further files take the indexes of pieces.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
 /// Largest content of one compare-and-swap on a mount, in bytes. A program passes such a content in parts, which the

@@ -47,10 +47,13 @@ impl Awake {
     }
 }
 
-/// The time that this machine has slept since it booted. If the process is interrupted between reading the two clocks,
-/// the result is too small, so an interruption is not mistaken for a sleep.
+/// The time that this machine has slept since it booted.
 fn slept() -> Duration {
-    since_boot().saturating_sub(read_clock(libc::CLOCK_MONOTONIC))
+    // The order matters. If the process is delayed between these two readings, only `without_sleep` grows. The result
+    // is then too small, so the delay is not mistaken for a sleep.
+    let with_sleep = since_boot();
+    let without_sleep = read_clock(libc::CLOCK_MONOTONIC);
+    with_sleep.saturating_sub(without_sleep)
 }
 
 /// The time since this machine booted, including the time that it has slept.

@@ -50,18 +50,19 @@ pub async fn measure() {
         // The tasks may have moved to another thread since the last round. The thread that runs this task has them now.
         set_runs_tasks(true);
         let due = Instant::now() + INTERVAL;
-        let thread = std::thread::current().id();
+        let thread_before = std::thread::current().id();
         let computed_before = processor_time();
         tokio::time::sleep_until(due.into()).await;
 
         let late = due.elapsed();
         LONGEST_MICROS.fetch_max(late.as_micros() as u64, Relaxed);
 
-        // The thread can have computed for at most `INTERVAL` before this task was due. So it has used all further
-        // processor time while this task was waiting to run.
+        // Since `computed_before` was read, this task has slept for `INTERVAL`, and has then waited for the thread.
+        // During the sleep, the thread can have used at most `INTERVAL` of processor time. It has used the rest while
+        // this task was waiting.
         let computed_while_due = processor_time().saturating_sub(computed_before + INTERVAL);
-        // If the task has moved to another thread, the processor times before and after cannot be compared.
-        if computed_while_due > COMPUTED_MAX && thread == std::thread::current().id() {
+        // Each thread has its own processor time. If this task has moved to another thread, the difference is useless.
+        if computed_while_due > COMPUTED_MAX && thread_before == std::thread::current().id() {
             tracing::warn!("{REPORT} has computed for {computed_while_due:.0?} without a break");
         }
     }
