@@ -12,8 +12,9 @@ use crate::{HitProgram, Incident, Outcome, Refusal, Reply, SessionId};
 use keelfs_base::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
 
 impl State {
-    /// All incidents, oldest first. If a mount is overdue (silent beyond the lifetime of its session), its fenced
-    /// programs are left out, because nobody knows whether they still run.
+    /// All incidents, oldest first. A restart is a past event, and stays true. But a fenced program may end, which only
+    /// its mount can report. So the fenced programs of a mount are left out while the mount is overdue (silent beyond
+    /// the lifetime of its session).
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
         let all = self.outages.incidents.iter().map(|(_, incident)| incident);
         all.filter(|incident| incident.is_restarted || !self.is_overdue(incident.session))
@@ -33,9 +34,10 @@ impl State {
         let label = self.sessions.get(&session).ok_or(Refusal::SessionEnded)?.label.to_string();
 
         self.remove_fenced_programs(session);
+        let fenced = fenced.iter().map(|program| (program, false));
+        let restarted = restarted.iter().map(|program| (program, true));
         // The key of an incident is the entry and the position in the report, so the incidents are ordered by age.
-        for (position, program) in (0..=u32::MAX).zip(fenced.iter().chain(restarted)) {
-            let is_restarted = position as usize >= fenced.len();
+        for (position, (program, is_restarted)) in (0..=u32::MAX).zip(fenced.chain(restarted)) {
             self.make_space_for_incident();
             let incident =
                 Incident { session, label: label.clone(), time: entry.clock, program: program.clone(), is_restarted };

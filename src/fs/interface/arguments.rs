@@ -49,9 +49,10 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
-    /// As `At`, but the deadline holds only while the inode is in a folder for temporary files. For an inode that is
-    /// outside such a folder, the effect is that of `Clear`. A restore uses this variant for a file that had its
-    /// deadline from its folder. Since format 15.
+    /// As `At`, for the deadline of a temporary file. Such a file has its deadline from a folder for temporary files,
+    /// and loses it when it is moved out of the folder. A restore sets the saved deadline with this variant, so that
+    /// the restored file behaves alike. Unless all names of the inode are below one such folder, the effect is that of
+    /// `Clear`. Since format 15.
     InsideAt {
         unix_seconds: i64,
     },

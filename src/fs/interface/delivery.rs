@@ -15,11 +15,13 @@ pub struct Delivery {
     /// The command is a compare-and-swap or a transaction, which a program on a mount requests by setting an extended
     /// attribute. That has two consequences:
     ///
-    /// * After a refusal, the program repeats its update. If an earlier attempt of the command was executed and only
-    ///   its reply was lost, the update would then be made twice. So if that may have happened, the client must report
-    ///   an unknown result instead of a refusal.
-    /// * The kernel sees only a `setxattr`, and does not know which files have changed. So the mount must be told about
-    ///   the events of this command, as about those of other clients.
+    /// * A node may refuse the retry of a command that was executed, and whose reply was lost. For example, the file
+    ///   may have been moved out of the scope of the client's certificate meanwhile. A program whose swap is refused
+    ///   repeats its update, and would then make the update twice. So if an earlier attempt may have been executed, the
+    ///   client reports an unknown result instead of such a refusal.
+    /// * The kernel itself raises the inotify events for changes through its own mount. But here it sees only a
+    ///   `setxattr`, and does not know which files have changed. So the mount must be told about the events of this
+    ///   command, as about those of other clients.
     pub is_swap: bool,
 }
 
@@ -32,7 +34,8 @@ pub enum IfLate {
     /// A late execution would make a change that the caller no longer expects.
     Harmful,
     /// As `Harmful`, and the command may also undo a later lock command of the same program. For example, a late unlock
-    /// would release a lock that the program has acquired since.
+    /// would release a lock that the program has acquired since. So before a client sends a command of this kind, it
+    /// makes sure that the commands that it has given up cannot be executed afterwards.
     UndoesLocks,
 }
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Programs see the holes of a file only in whole blocks of this size, in bytes, as on ext4. If smaller holes were
-/// reported, qemu and tar would copy the file wrongly.
+/// Programs see the holes of a file only in whole blocks of this size, in bytes, as on ext4. The state knows each hole
+/// to the byte, but some programs do not expect that: given exact holes, qemu-img and tar make damaged copies.
 pub const HOLE_BLOCK_BYTES: u64 = 4096;
 
 /// A read of the state. `State::answer` reads a single state, so every answer is consistent in itself.
@@ -77,15 +77,17 @@ pub enum Query {
     SnapshotSizes,
     /// → [`Answer::SnapshotSettings`]
     SnapshotSettings,
-    /// One page of the differences below two directories, of which at least one is in a snapshot. To get the next page,
-    /// pass [`Differences::next`] of the previous answer as `from`. → [`Answer::Differences`]
+    /// One page of the differences below two directories, of which at least one is in a snapshot. `from` is the inode
+    /// with which the page begins, and how many of that inode's names are listed already. To get the next page, pass
+    /// [`Differences::next`] of the previous answer as `from`. → [`Answer::Differences`]
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
     /// The cases in which a mount with write-behind may have lost changes. → [`Answer::Losses`]
     Losses,
     /// `SEEK_HOLE`: the next offset in a [block](HOLE_BLOCK_BYTES) without any data. → [`Answer::Offset`]
     EmptyBlock { ino: Ino, offset: u64 },
-    /// Mounts show snapshots under the name `.snapshots`, unless a real directory has that name. This returns the path
-    /// of such a real directory that is empty, so that the user can be advised to remove it. → [`Answer::Bytes`]
+    /// The path of an empty directory that hides snapshots, so that the user can be advised to remove it. Mounts show
+    /// snapshots under the name `.snapshots`, so a real directory of that name hides them. Refused with `NoSuchName` if
+    /// there is no such empty directory, or no snapshot. → [`Answer::Bytes`]
     HiddenSnapshots,
     /// The programs that mounts have fenced or restarted after an outage. → [`Answer::Incidents`]
     Incidents,
@@ -192,8 +194,8 @@ impl Answer {
                     entry.attributes = change(entry.attributes);
                 }
             }
-            // This list also has attributes. They are not translated, because each item is from another snapshot, and
-            // already has the inode number that clients see.
+            // Each item of this list has the attributes of a directory in one snapshot. They need no translation,
+            // because they already have the inode number that clients see.
             Answer::Snapshots(_) => {}
             Answer::Bytes(_)
             | Answer::Content(_)

@@ -3,7 +3,8 @@
 //!
 //! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call. This file translates the setting
 //! or removal of an attribute into a command. For example, setting `user.keelfs.ttl` to `30s` becomes `SetExpiry`. An
-//! attribute whose name lacks the prefix is simply stored. `values.rs` parses the durations, times and sizes.
+//! attribute whose name does not begin with `user.keelfs.` or its alias `keelfs.`, *the prefix*, is simply stored.
+//! `values.rs` parses the durations, times and sizes.
 //!
 //! No clock is read here. A `ttl` remains a duration, and `expires` a wall-clock time, until the state machine converts
 //! them to cluster time.
@@ -31,8 +32,9 @@ use bytes::Bytes;
 use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
 
-/// The prefix of the root's stored attributes in which machines record their nightly backups. The name of the machine
-/// follows the prefix.
+/// Each machine records its nightly backups in an attribute of the root, whose name is this text followed by the name
+/// of the machine. These attributes are stored, not virtual. They are named here because the state machine and the
+/// mounts must recognize them too: full disks do not refuse them, and mounts do not list them.
 #[doc(hidden)]
 pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 
@@ -45,7 +47,7 @@ pub enum Virtual {
     Change,
     /// Replaces the content, if the file has the given version.
     Cas,
-    /// A condition for this file's next rename: the version that the file which the rename replaces must have.
+    /// Makes the next rename of this file conditional: it succeeds only if the replaced file has the given version.
     ReplaceIf,
     /// The time until the inode expires.
     Ttl,
@@ -307,6 +309,7 @@ fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     if checks.len() > TRANSACTION_STEPS_MAX || steps.len() > TRANSACTION_STEPS_MAX {
         return Err(Refusal::Invalid);
     }
+    // `spares` are empty uploads whose log indexes can become the versions of files. An attribute uploads nothing.
     Ok(Transaction { checks, steps, spares: Vec::new() })
 }
 

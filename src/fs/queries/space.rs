@@ -11,7 +11,7 @@ impl State {
         Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
     }
 
-    /// The number of extents in the live tree.
+    /// The number of extents in the current tree, without those that only snapshots have.
     pub fn extent_count(&self) -> u64 {
         self.extents.len() as u64
     }
@@ -19,7 +19,7 @@ impl State {
     /// The space that is left at an inode. Of all quotas at and above the inode, the one that leaves the least counts,
     /// separately for bytes and for files.
     pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
-        self.inode(ino)?;
+        let _must_exist = self.inode(ino)?;
         // Each quota comes with the total of its directory: how many names and bytes are below the directory.
         let with_total = |directory: Ino| Some((*self.quotas.get(&directory)?, self.derived.total(directory)));
         let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(with_total).collect();
@@ -32,7 +32,7 @@ impl State {
     /// One page of the list of quotas at and below the directory `top`. The list is sorted by inode number. The page
     /// begins after the number `after`, and has at most `limit` quotas.
     pub(super) fn quotas_below(&self, top: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
-        self.inode(top)?;
+        let _must_exist = self.inode(top)?;
         let limit = QUOTAS_ANSWER_MAX.min(limit as usize);
         let later = self.quotas.range(Ino(after.0.saturating_add(1))..);
         let below_top = Branch::new(&self.derived, top);
@@ -42,7 +42,8 @@ impl State {
 
     /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
     pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
-        // A directory that was removed keeps its quota while it is an orphan. Such quotas are left out.
+        // A removed directory stays in the state, with its quota, while a mount may still have it open. Only the quotas
+        // of directories that are still in the tree count.
         let existing = self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok());
         existing.map(move |(ino, quota)| {
             let used = self.derived.total(*ino);
