@@ -35,7 +35,8 @@ pub struct Mounted {
     pub locks: Arc<LockTable>,
     /// The programs that have lost a lock or queued changes.
     pub fencing: Fencing,
-    /// Whether the majority is lost. `None` without the mount option `hard`, with which calls wait for a majority.
+    /// Tracks whether the majority is lost. It exists only with the mount option `hard`, which makes calls wait until
+    /// the majority is back.
     pub outage: Option<Arc<Outage>>,
     /// The state of the helper process that raises inotify events for the changes of other mounts.
     pub replay: ReplayState,
@@ -47,8 +48,11 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    /// The inode of the tree for a number that the kernel has sent. The two numbers are usually equal. But the kernel
-    /// calls the root of every mount `INodeNo::ROOT`, and it may know a moved directory by a second number.
+    /// The inode of the tree for a number that the kernel has sent. The two numbers are equal, with two exceptions:
+    ///
+    /// * The kernel calls the root of every mount `INodeNo::ROOT`, whichever directory of the tree is mounted.
+    /// * If another mount has moved a directory, the kernel may fail to move it in its cache. This mount then gives the
+    ///   kernel a further number for the same directory (see `kernel_cache::directory_nodes`).
     pub fn ino(&self, number: INodeNo) -> Ino {
         if number == INodeNo::ROOT { self.root.ino() } else { inode_of(number) }
     }

@@ -5,8 +5,9 @@
 //!
 //! * A wait for a lock has no deadline, and ends on any signal ([`until_signal`]).
 //! * Any other request must continue if the program handles the signal, and end if the signal kills the program. But
-//!   `FUSE_INTERRUPT` does not name the signal, and comes only once for a request. So the mount ignores it here. The
-//!   request ends at its deadline, or when a regular check in `/proc` shows that the caller is killed ([`bounded`]).
+//!   `FUSE_INTERRUPT` does not name the signal, and comes only once for a request. So the mount ignores it for these
+//!   requests, and instead checks regularly in `/proc` whether the caller is killed. Such a request also ends at its
+//!   deadline ([`bounded`]).
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::signals::is_killed;
@@ -24,11 +25,15 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Set when the caller has got a signal.
 pub type Signal = tokio::sync::SetOnce<()>;
 
-/// Run the `work` of a request that waits for a lock. The work watches `signal` too, and ends by itself after it.
+/// Run the `work` of a request that waits for a lock. Until `signal` is set, there is no time limit.
 ///
-/// Even after the signal, a living caller must learn whether it has got the lock. So the work is abandoned only if the
-/// caller is killed. The mount cannot see that for a caller in another pid namespace ([`UNKNOWN_THREAD`]), whose work
-/// is abandoned once `timeout` and [`GRACE`] have passed after the signal.
+/// The signal does not abandon the work, because the lock may just have been granted, and a caller that survives the
+/// signal must learn that. Instead, the work watches `signal` too, and stops waiting for the lock by itself. While it
+/// finishes, it is abandoned only in these cases:
+///
+/// * The caller is killed.
+/// * The caller is in another pid namespace ([`UNKNOWN_THREAD`]), where the mount cannot see whether it is killed, and
+///   `timeout` and [`GRACE`] have passed since the signal.
 pub async fn until_signal(
     tid: u32,
     signal: &Signal,

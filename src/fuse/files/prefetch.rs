@@ -30,7 +30,8 @@ struct ReadAhead {
     /// After so many further misses, the next page is read.
     misses_left: u32,
     /// The next page begins after this *cookie*, the number that marks an entry's position; 0 is before the first
-    /// entry. `None`: no page is due, because one is being read, or the listing has ended.
+    /// entry. `None`: [`Prefetch::missed`] has handed the cookie out, so that only one caller reads the page. The next
+    /// cookie comes from [`Prefetch::continues`], unless the listing has ended or the read has failed.
     next: Option<u64>,
 }
 

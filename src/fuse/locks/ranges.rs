@@ -38,8 +38,11 @@ impl GrantedRanges {
         self.limit();
     }
 
-    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent. A grant
-    /// with a higher number stays whole, because the cluster may have applied that lock after the unlock.
+    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent.
+    ///
+    /// While the unlock was in flight, another thread may have locked the range again, and got a grant with a higher
+    /// number. The cluster may have applied that lock after the unlock, and then it still holds. So the range is cut
+    /// only out of the grants with numbers up to `up_to`.
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
         let (older, newer): (Vec<LockGrant>, Vec<LockGrant>) = self.0.iter().partition(|grant| grant.number <= up_to);
         self.0 = newer;
@@ -52,7 +55,8 @@ impl GrantedRanges {
     /// Replace too many ranges by one that covers the whole file.
     fn limit(&mut self) {
         if self.0.len() > RANGES_MAX {
-            // With the highest number, no unlock that was sent before any of these grants can cut the merged range.
+            // The merged grant stands for the newest grant too, so it takes that grant's number. With a lower number,
+            // `unlocked` could cut it for an unlock that was sent before the newest grant.
             let number = self.0.iter().map(|grant| grant.number).max().unwrap_or_default();
             self.0 = vec![LockGrant { number, range: WHOLE_FILE }];
         }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// The oldest Linux that allows shared mappings of files that are opened for direct IO.
+/// A mount opens its files for direct IO. This is the oldest Linux that allows shared memory mappings of such files.
 const MAPS_SINCE: (u32, u32) = (6, 6);
 /// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole
 /// mount. 0 means no limit.
@@ -12,9 +12,14 @@ const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
 
 /// Why no mount may be tried on this kernel. `None`: nothing is known against it.
 ///
-/// The only known obstacle is gVisor, which must be recognized before `mount(2)`. The FUSE handshake after that call
-/// would show what gVisor lacks. But between the call and the handshake, gVisor blocks each process that reads the
-/// table of mounts. The mount's own process reads that table then, and so would hang.
+/// The only known obstacle is gVisor, which lacks parts of FUSE. A mount would learn that from the FUSE handshake, but
+/// under gVisor it would hang before it gets that far:
+///
+/// 1. The mount calls `mount(2)`. From then until the handshake, gVisor blocks each process that reads the table of
+///    mounts.
+/// 2. The mount reads that table before the handshake, and so is blocked itself.
+///
+/// So gVisor must be recognized before `mount(2)`.
 pub(crate) fn obstacle() -> Option<String> {
     let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
     is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())
