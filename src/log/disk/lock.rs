@@ -11,7 +11,8 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::error::StorageError;
 
-/// The process id at the start of the file is padded to this length. After it, a node records its recent crashes.
+/// The process id at the start of the file is padded with spaces to this length. The bytes after it must be left as
+/// they are: `node::crashes` keeps the node's recent crashes there.
 const PID_BYTES: usize = 20;
 
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
@@ -36,8 +37,8 @@ impl DirectoryLock {
             Err(error) => return Err(io("lock", error.into())),
         }
 
-        // The id has a fixed length, so that it can overwrite the previous id in place. Truncating the file instead
-        // would release its block, and on a full disk the write could then fail.
+        // The padding overwrites all of the previous id, even a longer one. Truncating the file instead would release
+        // its block, and on a full disk the write could then fail.
         write!(file, "{:<PID_BYTES$}", std::process::id()).map_err(|e| io("write", e))?;
         Ok(DirectoryLock { _file: Some(file) })
     }

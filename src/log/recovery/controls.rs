@@ -18,19 +18,22 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
     let mut recorded = RecordedState::default();
     for record in records {
         match record.header.kind {
+            // A body without its entry, and the segment's table of contents, change none of the four values.
             RecordKind::Import | RecordKind::Seal => {}
             RecordKind::Entry => recorded.last = Some(record.header.id),
-            // A Repair record is a copy of a damaged entry, usually of an earlier one, so `recorded.last` stays unless
-            // the copy has a higher index. That happens if the damaged record ended the log, and was not found at all.
+            // A Repair record is an intact copy of an entry whose own record is damaged. Usually that entry is in the
+            // middle of the log, and `recorded.last` stays. But if the damaged record ended the log, the scan may have
+            // missed it. Then the copy has a higher index than `recorded.last`, and becomes the last entry.
             RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
             // The other kinds store their data in the place where an entry has its command.
             kind => {
                 let applied = match read_command(segment, record)? {
-                    Some(data) => apply(&mut recorded, kind, data),
+                    Some(intact_data) => apply(&mut recorded, kind, intact_data),
                     None => Err(Undecodable),
                 };
                 // A Mark record only says how far the log is committed. A damaged one can be skipped, because the
-                // previous one is still true.
+                // previous one is still true. The remaining kinds are *control records*, such as a vote. No peer can
+                // supply a copy of those, so damage to one is an error.
                 if applied.is_err() && kind != RecordKind::Mark {
                     let at = record.position.command_at();
                     return Err(segment.damaged(at, None, "checksum mismatch in a control record"));

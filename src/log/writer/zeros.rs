@@ -2,7 +2,8 @@
 //!
 //! The blocks of a new segment are allocated, but not written. When such a block is written and synced for the first
 //! time, the file system must also write its own metadata, usually through its journal. PostgreSQL avoids that by
-//! filling whole segments with zeros in advance; here that would write the blocks of every large file twice.
+//! filling whole segments with zeros in advance. But this log also stores the data of the users' files, so all that
+//! data would cost two writes: first the zeros, and then the data.
 //!
 //! So the writer writes zeros only during a *run* of small batches, where a *batch* is the records of one sync. The
 //! longer the run, the more zeros. For example, after 4 KiB of small batches it writes 16 KiB of zeros. One sync then

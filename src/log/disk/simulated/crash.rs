@@ -26,8 +26,9 @@ pub enum Survival {
 impl DiskState {
     /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
     pub fn after_crash(&self, survival: Survival) -> DiskState {
-        // Begin with what is durable: the names in `next`, and the durable content of each file in `inodes`. `fired`
-        // counts the injected faults of all processes on this disk, so it is carried over.
+        // Begin with what is durable, and apply the surviving changes to it. Changes of names go into `next`. Changes
+        // of contents go into `inodes`, which joins `next` only at the end, when it is known which files have a name.
+        // `fired` counts the injected faults of all processes on this disk, so it is carried over.
         let names = self.durable_names.clone();
         let mut next = DiskState { names, capacity: self.capacity, fired: self.fired, ..DiskState::default() };
         let mut inodes = self.inodes.clone();
@@ -91,11 +92,12 @@ impl DiskState {
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         for (number, mut inode) in inodes.into_iter().filter(|(number, _)| named.contains(number)) {
             inode.now = inode.durable.clone();
-            // An allocated block stays allocated. A block in a punched hole is allocated again if the crash has undone
-            // the hole, and so has brought data back.
+            // `inode.blocks` still has the blocks that were allocated just before the crash, and they stay allocated.
+            // But it lacks the blocks of an unsynced hole. If the crash has undone that hole, they have data again.
             let mut allocated = BTreeSet::new();
             for (block, bytes) in (0..).zip(inode.now.chunks(BLOCK_BYTES as usize)) {
-                if inode.blocks.contains(&block) || bytes.iter().any(|byte| *byte != 0) {
+                let was_allocated = inode.blocks.contains(&block);
+                if was_allocated || bytes.iter().any(|byte| *byte != 0) {
                     allocated.insert(block);
                 }
             }

@@ -58,7 +58,8 @@ impl SimulatedDisk {
         SimulatedDisk { state: Arc::new(Mutex::new(next)) }
     }
 
-    /// Like [`kill`](Self::kill), but this disk stays in use.
+    /// An independent disk with everything that was written, synced or not. Unlike [`kill`](Self::kill), this leaves
+    /// the original on, so a test can damage many copies of one disk in different ways.
     pub fn copy(&self) -> SimulatedDisk {
         SimulatedDisk { state: Arc::new(Mutex::new(self.state.lock().next_process())) }
     }
@@ -130,7 +131,8 @@ impl SimulatedDisk {
         self.state.lock().counters
     }
 
-    /// The requested faults that have taken effect.
+    /// How often the faults that a test has injected, as with [`fail_write_after`](Self::fail_write_after), have taken
+    /// effect.
     pub fn fired(&self) -> Fired {
         self.state.lock().fired
     }
@@ -195,6 +197,8 @@ impl Disk for SimulatedDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
+        // A limited capacity is an injected fault. It can take effect without any ENOSPC, because the caller may see
+        // here that the disk is full, and then not write. So this call counts as an effect of the fault too.
         if state.capacity.is_some() {
             state.fired.free_space_reports += 1;
         }
@@ -224,6 +228,7 @@ impl DiskFile for SimulatedFile {
 
         let mut state = self.state.lock();
         state.check_space(self.inode, offset, bytes.len() as u64)?;
+        // This fails if the write covers only a part of an unreadable block (see `make_unreadable`).
         state.inodes.entry(self.inode).or_default().prepare_overwrite(offset, bytes.len() as u64)?;
         state.counters.writes += 1;
         state.counters.bytes_written += bytes.len() as u64;
