@@ -3,7 +3,8 @@
 //! The log storage reports here when it begins and ends each append, and how long it took to save each vote. Two
 //! decisions depend on that:
 //!
-//! * A node whose disk hangs stops responding to heartbeats, or gives up its leadership.
+//! * A follower whose disk hangs refuses heartbeats, so that the leader does not count it as healthy. A leader whose
+//!   disk hangs hands the leadership to another node.
 //! * A node whose disk is slow waits longer before it begins another election ([`Syncs::note_vote`]).
 
 use parking_lot::Mutex;
@@ -22,7 +23,8 @@ struct SyncStatus {
     unsynced_bytes: usize,
     /// Since when appends have waited without any of them completing. `None`: no append waits.
     stalled_since: Option<Instant>,
-    /// Until then, the election in which this node last voted may still be waiting for slow disks.
+    /// The time until which this node begins no election (see [`Syncs::note_vote`]). `None`: it has saved no vote since
+    /// its start.
     election_end: Option<Instant>,
 }
 

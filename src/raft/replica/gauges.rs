@@ -1,4 +1,4 @@
-//! What only monitoring wants to know about a replica.
+//! The methods of a replica that serve only monitoring: its metrics and its status.
 
 use super::Replica;
 use crate::base::blocking::compute;
@@ -39,7 +39,9 @@ impl Replica {
         if self.leading().is_err() {
             return None;
         }
-        Some(self.view(self.silence_max).ready)
+        // A member counts as responding if its last response is no older than `silence_max`.
+        let membership = self.view(self.silence_max);
+        Some(membership.ready)
     }
 
     /// Whether appends have waited for this node's disk for too long, without any progress.
@@ -47,8 +49,9 @@ impl Replica {
         self.parts.syncs.stalled_time() > HUNG_TIME
     }
 
-    /// Verify a body after a read of it has failed. If it is damaged, the status of this node then says so, and names
-    /// the files that have data in it.
+    /// Let the status show damage that a reader has met. Call this after a read of the body of entry `index` has
+    /// failed. It verifies the body. If the body is damaged, the status of this node then says so, and names the files
+    /// that have data in it.
     pub async fn examine_body(&self, index: LogIndex) {
         self.scrub.examine(&self.parts, index).await;
     }
@@ -61,7 +64,8 @@ impl Replica {
     pub fn gauges(&self) -> Gauges {
         let snapshot_index = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
         Gauges {
-            // This call lists the log's directory, so it may wait for the disk.
+            // `snapshot_time` lists the log's directory, and so may wait for the disk. `compute` lets the node's other
+            // tasks run on another thread meanwhile.
             snapshot_time: compute(|| self.parts.log.snapshot_time()),
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot_index),
             // The log times only one kind of operation, so there is at most one histogram.

@@ -1,13 +1,17 @@
 //! The append queue: a follower passes AppendEntries requests to openraft in the order of their arrival.
 //!
 //! A leader sends the next request before it has the response to the last one. Suppose that the request with entry 43
-//! overtook the one with entry 42 here. The follower would refuse entry 43, because it lacks entry 42. But the leader
-//! reads the responses in the order of its requests: first that the follower has entry 42, and then that it lacks entry
-//! 42. The leader would conclude that the follower has lost its log.
+//! overtook the one with entry 42 within the follower:
+//!
+//! 1. The follower refuses entry 43, because it lacks entry 42. Then it accepts entry 42.
+//! 2. The leader reads the responses in the order of its requests: first that the follower has entry 42, and then that
+//!    it lacks entry 42.
+//! 3. The leader concludes that the follower has lost its log.
 //!
 //! openraft's `Raft::stream_append` takes a stream of requests, and keeps their order. But it lets only 64 requests of
-//! one stream wait for the disk, which is too few. So each request gets a stream of its own, and these streams form a
-//! chain:
+//! one stream wait for the disk. That is too few: changes wait until the followers with a lease have heard their
+//! entries, so a follower must keep taking requests while a slow disk syncs (see `REQUESTS_MAX` in `pipeline.rs`). So
+//! each request gets a stream of its own, and these streams form a chain:
 //!
 //! 1. A stream waits until the stream of the previous request has ended, and then yields its request.
 //! 2. openraft puts the request into its own queue, and only then polls the stream again.
