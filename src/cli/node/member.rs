@@ -346,7 +346,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
     // The systemd service runs the node that the installed package's settings file describes. If another node leaves,
     // such as one named by `--data`, the service must stay.
-    let is_node_of_service = || local.settings_of_package().is_some();
+    let is_node_of_service = || local.settings_of_service().is_some();
     let disable_service = || if is_node_of_service() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
         // The node is removed already, so only its service is left.

@@ -144,7 +144,7 @@ fn paths_as_json(lost: &LostData) -> Value {
 
 /// The command with which the user should start the recovered node. `keys` is the node's certificate directory.
 fn start_command(local: &Local, keys: Option<&Path>) -> String {
-    match (local.settings_of_package(), keys) {
+    match (local.settings_of_service(), keys) {
         // `keelfs setup` is best, because it starts the service and waits for the mount. But it works only if the node
         // uses the settings file of the installed package, and that file names a certificate.
         (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),

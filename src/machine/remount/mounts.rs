@@ -266,7 +266,7 @@ async fn check_node(local: &Local) -> ExitResult {
         let why = "systemd does not run the node: stop the programs, run `keelfs umount`, and restart the node";
         return Err(ExitError::failed(why));
     }
-    let settings = local.settings_of_package().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
+    let settings = local.settings_of_service().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
     check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
     let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
     check_keys(keys.as_ref())?;

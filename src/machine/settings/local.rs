@@ -91,7 +91,7 @@ impl Local {
             self.check_access()?;
             // `NODES` describes the installation of the package. It explains nothing if the user has named other
             // settings or another data directory.
-            let is_about_package = self.settings_of_package().is_some();
+            let is_about_package = self.settings_of_service().is_some();
             if is_about_package && Path::new(NODES).exists() {
                 return Err(ExitError::failed("this machine is a client, and has no node"));
             }
@@ -107,7 +107,7 @@ impl Local {
     }
 
     /// The settings, if they are those that the service of the package uses.
-    pub fn settings_of_package(&self) -> Option<&Settings> {
+    pub fn settings_of_service(&self) -> Option<&Settings> {
         self.settings_of_node().filter(|(file, _)| *file == Path::new(SETTINGS)).map(|(_, settings)| settings)
     }
 

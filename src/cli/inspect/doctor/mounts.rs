@@ -66,7 +66,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
 
     // A client that should have a mount needs a line for it in fstab. `fstab::lines` has only the lines that show the
     // tree, and those of bind mounts do not count.
-    let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
+    let wants_mount = local.settings_of_service().is_some_and(|settings| settings.mount.is_some());
     let is_client_with_mount = wants_mount && Path::new(NODES).exists();
     let has_mount_line = || fstab::lines().iter().any(|line| !line.is_bind());
     if is_client_with_mount && !has_mount_line() {
@@ -82,7 +82,7 @@ fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     if data_directory.removed {
         return None;
     }
-    let has_unit = local.settings_of_package().is_some() && manager::has_node_unit();
+    let has_unit = local.settings_of_service().is_some() && manager::has_node_unit();
     let command = if has_unit { "systemctl restart keelfs".into() } else { local.start_command() };
     let wanted = WantedMount {
         file: file.display().to_string(),
@@ -100,7 +100,7 @@ fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
 pub fn check_containers(local: &Local) -> Vec<Finding> {
     // The options of each mount, by mount point.
     let mut mounts: BTreeMap<PathBuf, String> = BTreeMap::new();
-    if local.settings_of_package().is_some()
+    if local.settings_of_service().is_some()
         && let Some((path, wanted)) = wanted_by_node(local)
     {
         mounts.insert(path, wanted.options);

@@ -27,7 +27,7 @@ pub fn check(local: &Local) -> Option<Finding> {
     }
     // The service runs only the node of the package's settings file. There is nothing to check if that file is missing,
     // or if `--config` or `--data` has named another node.
-    let settings = local.settings_of_package()?;
+    let settings = local.settings_of_service()?;
     let data = &settings.data;
     if !DataDirectory::exists(data) {
         return without_data(settings);
