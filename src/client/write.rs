@@ -383,7 +383,8 @@ async fn share(client: &Client, to: Ino, from: Ino) -> Result {
     };
     for _ in 0..ATTEMPTS {
         // `CopyRange` replies how many bytes it has shared: all of the file, unless the file has thousands of extents.
-        // One command sees only one version, so if it suffices, the version needs no check.
+        // One command sees only one version, so if it suffices, the version needs no check. The size is read earlier,
+        // which leaves a race that docs/library.md describes.
         let before = client.ask(ask::attributes(from)).await?;
         let Copied(mut end) = copy(0).await?;
         if end >= before.size {
