@@ -331,9 +331,9 @@ impl<H: Handler> Server<H> {
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             self.spawn_request(caller, call, frame.message, &responses, &disconnected);
             if is_large {
-                // A mount sends a large file as several writes at once. If these overtake each other, they are refused
-                // and must be sent again. But tokio runs the newest task first. So let the task of this request begin
-                // before the next one is spawned.
+                // A mount with write-behind sends several numbered entries at once. One that overtakes another is
+                // refused, and must be sent again. But tokio runs the newest task first. So let the task of this
+                // request begin before the next one is spawned.
                 tokio::task::yield_now().await;
             }
         }

@@ -194,8 +194,8 @@ impl Answer {
                     entry.attributes = change(entry.attributes);
                 }
             }
-            // Each item of this list has the attributes of a directory in one snapshot. They need no translation,
-            // because they already have the inode number that clients see.
+            // Each item of this list has the attributes of a directory in one snapshot, and already has its inode number
+            // in that snapshot.
             Answer::Snapshots(_) => {}
             Answer::Bytes(_)
             | Answer::Content(_)

@@ -13,8 +13,9 @@ use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// For how long a restart is shown as a notice. No failure is hidden when the notice ends, because a program that does
-/// not come back is reported as stranded.
+/// For how long a restart is shown as a notice. That can be short, because a program that does not come back is usually
+/// reported as stranded. A container that a supervisor may replace on another machine is reported only for a limited
+/// time, or not at all.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
 /// What a mount has done to one program after a loss.
