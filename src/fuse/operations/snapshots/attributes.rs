@@ -1,0 +1,40 @@
+//! The attributes that the kernel gets for `.snapshots`, and for the inodes in it.
+//!
+//! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits or capabilities
+//! here, and devices are hidden.
+
+use crate::files::alias::{Alias, is_alias};
+use crate::mount::options::SnapshotAccess;
+use crate::operations::call::{Call, typed};
+use fuser::Errno;
+use keelfs_fs::{Attributes, FileKind, Ino, Query};
+
+impl Call {
+    pub(super) async fn cluster_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
+        typed(self.query_proxy(Query::Attributes { ino }).await?)
+    }
+
+    /// The attributes of `.snapshots` in this live directory. Its mode and owner express the mount option `snapshots`,
+    /// so that the kernel enforces who may enter.
+    pub(super) fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
+        let access = self.mounted.options.snapshots;
+        let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
+        // Add the rights to list and to search to the live directory's mode. Then keep only the bits of those who may
+        // enter: everybody, or the owner `uid`.
+        let mode = (live.mode | 0o555) & allowed_bits;
+        let uid = if access == SnapshotAccess::Root { 0 } else { live.uid };
+        Attributes { ino: Alias::of_snapshots_directory(live.ino).number(), uid, mode, nlink: 1, ..live }
+    }
+}
+
+/// The attributes that the kernel gets for an inode of a snapshot: with an alias as its number, and without set-ID
+/// bits unless it is a directory. `from`: any alias within the same `.snapshots`.
+pub fn for_kernel(from: Alias, found: Attributes) -> Attributes {
+    let privileges = if found.kind == FileKind::Directory { 0 } else { libc::S_ISUID | libc::S_ISGID };
+    Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }
+}
+
+/// Whether this is a device in a snapshot, which lookups and listings leave out.
+pub fn is_hidden(attributes: &Attributes) -> bool {
+    is_alias(attributes.ino) && matches!(attributes.kind, FileKind::CharDevice | FileKind::BlockDevice)
+}

@@ -1,0 +1,111 @@
+//! Looks up `.snapshots` and the names below it, and decides who may see them.
+
+use super::attributes::{for_kernel, is_hidden};
+use crate::callers::intent;
+use crate::callers::rights::EXECUTE;
+use crate::files::alias::{Alias, SNAPSHOTS};
+use crate::mount::options::SnapshotAccess;
+use crate::operations::call::{Call, typed};
+use crate::operations::names::Entry;
+use fuser::Errno;
+use keelfs_fs::{Attributes, Ino, Name, Query};
+use keelfs_proxy::ask;
+use std::collections::HashSet;
+
+impl Call {
+    /// Look up `.snapshots` in a live directory that has no real entry of that name.
+    pub async fn lookup_snapshots_directory(&self, directory: Ino) -> Result<Entry, Errno> {
+        let tid = self.tid;
+        let uid = self.credentials.uid;
+        let access = self.mounted.options.snapshots;
+        let is_denied = access == SnapshotAccess::Off || (access == SnapshotAccess::Root && uid != 0);
+        // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
+        if is_denied || self.mounted.replay.is_replay(tid) {
+            return Err(Errno::ENOENT);
+        }
+        let snapshots = self.snapshots(directory).await?;
+        if snapshots.is_empty() {
+            return Err(Errno::ENOENT);
+        }
+
+        let live = self.cluster_attributes(directory).await?;
+        let is_owner_or_root = uid == live.uid || uid == 0;
+        let others_may_write = live.mode & 0o022 != 0;
+        // If only the owner may open `.snapshots`, it is useless to other users. In a directory that these users may
+        // write to, the made-up entry would even keep them from creating a real one of that name.
+        let is_in_the_way = access == SnapshotAccess::Owner && !is_owner_or_root && others_may_write;
+        // The kernel refuses to create a name that a lookup has found. So the lookup must find nothing if the caller
+        // is about to create `.snapshots`. The request does not say so, but `/proc` shows the caller's system call.
+        let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
+        let is_being_created = created_name.is_some_and(|name| name == SNAPSHOTS);
+        if is_in_the_way || is_being_created {
+            return Err(Errno::ENOENT);
+        }
+        self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
+    }
+
+    /// Look up a name in `.snapshots`, or in a directory of a snapshot.
+    pub async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
+        let query = Query::Lookup { parent: parent.ino, name: name.clone() };
+        let found: Attributes = if parent.is_snapshots_directory() {
+            let snapshot = self.snapshots(parent.ino).await?.into_iter().find(|snapshot| snapshot.name == name);
+            let directory = snapshot.ok_or(Errno::ENOENT)?.directory;
+            self.check_former_parents(directory.ino).await?;
+            directory
+        } else {
+            typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
+        };
+        let attributes = for_kernel(parent, found);
+        if is_hidden(&attributes) {
+            return Err(Errno::ENOENT);
+        }
+        let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
+        // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` permits that by having a
+        // query. For an alias the cache time is fixed, so any query will do, even one that was not run above.
+        Ok(Entry { query: Some(query), ..entry })
+    }
+
+    /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. For the path
+    /// `home/docs/.snapshots/monday`, the kernel has checked only the live `home`. If `home` was private on Monday, the
+    /// snapshot must not reveal what `home/docs` contained then.
+    ///
+    /// A parent is *closed* if the caller may not search it. A parent that is closed in the snapshot does not count if
+    /// the live parent is closed too: the caller has evidently got past that parent, through a bind mount.
+    async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        let closed_then = self.closed_parents(directory).await?;
+        if closed_then.is_empty() {
+            return Ok(());
+        }
+        let closed_now = self.closed_parents(directory.live()).await?;
+        if closed_then.is_subset(&closed_now) { Ok(()) } else { Err(Errno::EACCES) }
+    }
+
+    /// The directories above this one, within the mount, that the caller may not search. Each is named by its live
+    /// inode, so that the result for a snapshot can be compared with that for the live tree.
+    async fn closed_parents(&self, mut directory: Ino) -> Result<HashSet<Ino>, Errno> {
+        let mut closed = HashSet::new();
+        while ![self.mounted.root.ino(), Ino::ROOT].contains(&directory.live()) {
+            let parent = self.ask(ask::parent(directory)).await?;
+            match self.check_access(&parent, EXECUTE).await {
+                Err(Errno::EACCES) => {
+                    closed.insert(parent.ino.live());
+                }
+                checked => checked?,
+            }
+            directory = parent.ino;
+        }
+        Ok(closed)
+    }
+
+    /// The reply to a lookup that has found this alias. `EOVERFLOW`: the alias's number, which is a hash, already
+    /// stands for another inode.
+    async fn alias_entry(&self, alias: Alias, attributes: Attributes) -> Result<Entry, Errno> {
+        // The mount remembers an alias only while it counts a reference to the alias. `entry` counts the kernel's
+        // reference. Until then, this guard holds a temporary one.
+        let _reference = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
+        self.entry(attributes).await
+    }
+}

@@ -1,0 +1,83 @@
+//! Answers the queries about an alias. Most are redirected to the cluster's inode. The mount makes up the answers about
+//! `.snapshots` itself.
+
+use super::attributes::for_kernel;
+use crate::files::alias::Alias;
+use crate::operations::call::{Call, typed};
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{Answer, CAPABILITIES, DirectoryEntry, Ino, Query, SnapshotEntry};
+use keelfs_proxy::ask;
+
+impl Call {
+    /// Answer a query about an alias, with the numbers that the kernel knows.
+    pub async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
+        // Redirect the query to the cluster's inode.
+        match query.about(alias.ino) {
+            query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
+            // The parent of a snapshot's top directory is `.snapshots`.
+            Query::Parent { ino } if ino.live() == alias.entered => {
+                Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
+            }
+            // Hide the capabilities, both their value and their name in the list.
+            Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
+            query @ Query::ListXattrs { .. } => {
+                let names: Bytes = typed(self.query_proxy(query).await?)?;
+                let kept = names
+                    .split_inclusive(|byte| *byte == 0)
+                    .filter(|name| name.strip_suffix(b"\0") != Some(CAPABILITIES));
+                Ok(Answer::Bytes(kept.flatten().copied().collect()))
+            }
+            query => Ok(self.query_proxy(query).await?.map_attributes(|found| for_kernel(alias, found))),
+        }
+    }
+
+    /// Answer a query about `.snapshots` itself, which the cluster does not have. The query's `ino` is the live
+    /// directory that contains `.snapshots`.
+    async fn query_snapshots_directory(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
+        Ok(match query {
+            Query::Attributes { ino } => {
+                Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(ino).await?))
+            }
+            Query::Parent { ino } => Answer::Attributes(self.cluster_attributes(ino).await?),
+            // Each snapshot is one entry. Its log index serves as the cookie, the position in the listing.
+            Query::ReadDirectory { ino, after, .. } => {
+                let entry = |snapshot: SnapshotEntry| DirectoryEntry {
+                    name: snapshot.name,
+                    cookie: snapshot.index.0,
+                    attributes: for_kernel(alias, snapshot.directory),
+                };
+                let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
+                // `end` is an upper limit for the cookies of the entries that a listing shows. This listing needs none.
+                Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
+            }
+            Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
+            Query::Xattr { .. } => return Err(Errno::NO_XATTR),
+            _ => return Err(Errno::EISDIR),
+        })
+    }
+
+    /// As [`Call::cached`], with the numbers that the kernel knows.
+    pub fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
+        let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
+        let answer = self.cached(&query.about(alias.ino))?;
+        // For `.snapshots` itself, the cached answer is about the live directory, and so does not apply.
+        if alias.is_snapshots_directory() {
+            return None;
+        }
+        Some(answer.map(|answer| answer.map_attributes(|found| for_kernel(alias, found))))
+    }
+
+    /// The number in the cluster of an inode that the kernel knows.
+    pub fn cluster_ino(&self, ino: Ino) -> Ino {
+        self.handles().alias(ino).map_or(ino, |alias| alias.ino)
+    }
+
+    pub(super) async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
+        match self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await {
+            // Nodes of earlier releases lack this query.
+            Err(Errno::EOPNOTSUPP) => Ok(Vec::new()),
+            answer => typed(answer?),
+        }
+    }
+}
