@@ -1,0 +1,61 @@
+//! Reads and lists extended attributes, and reads the targets of symbolic links.
+
+use super::names::{NIGHTLY_PREFIX, full_name};
+use crate::callers::rights;
+use crate::operations::call::Call;
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{AclKind, Ino};
+use keelfs_proxy::ask;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+impl Call {
+    /// Read an attribute.
+    ///
+    /// The kernel caches each ACL that it reads, and the mount must then be stricter about letting it cache the inode's
+    /// attributes. So this counts the reads of ACLs, and every value for the kernel must come from here.
+    pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
+        let is_acl = AclKind::named(name.as_bytes()).is_some();
+        if is_acl {
+            self.inodes().with(ino, |inode| inode.begin_acl_read());
+        }
+        let value = self.ask(ask::xattr(ino, full_name(name))).await;
+        // The read was counted before its result was known. If it returns no ACL, take it out of the count again.
+        if is_acl && value.is_err() {
+            self.inodes().with(ino, |inode| inode.end_empty_acl_read());
+        }
+        value
+    }
+
+    /// The names that the caller gets in a list, each followed by NUL. As on other file systems, `trusted.*` is listed
+    /// only for callers who may read it, because programs that copy files fail if they cannot read a listed attribute.
+    pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
+        let names = without(NIGHTLY_PREFIX, stored);
+        let public = without(b"trusted.", &names);
+        // Ask for the caller's capabilities only if the list has a `trusted.*` name. That question is slow, and `ls -l`
+        // lists the names of each file.
+        if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public }
+    }
+
+    pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {
+        self.ask(ask::read_link(ino)).await
+    }
+}
+
+/// A list of names, each followed by NUL, without those that have this prefix.
+fn without(prefix: &[u8], names: &[u8]) -> Bytes {
+    let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(prefix));
+    Bytes::from(kept.collect::<Vec<_>>().concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trusted_names_are_hidden_from_users() {
+        assert_eq!(without(b"trusted.", b"user.a\0trusted.b\0user.trusted.c\0").as_ref(), b"user.a\0user.trusted.c\0");
+        assert_eq!(without(b"trusted.", b"").as_ref(), b"");
+    }
+}

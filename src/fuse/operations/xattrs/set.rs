@@ -1,0 +1,153 @@
+//! Sets and removes extended attributes: parses the value, checks the caller's rights, and submits the command. Swaps
+//! and transactions need [further steps](super::swap).
+
+use super::names::{VIRTUAL_PREFIX, needs_administrator};
+use crate::abi::errno::of_refusal;
+use crate::abi::translate;
+use crate::callers::rights;
+use crate::operations::call::Call;
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
+use keelfs_fs::{AclKind, Command, Ino, Refusal};
+use keelfs_proxy::ask;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::UNIX_EPOCH;
+
+/// The log shows at most so much of a value that was refused, in bytes.
+const SHOWN_BYTES_MAX: usize = 60;
+
+impl Call {
+    pub async fn set_xattr(&self, ino: Ino, name: &OsStr, value: Bytes, flags: i32) -> Result<(), Errno> {
+        if let Some(kind) = AclKind::named(name.as_bytes()) {
+            return self.set_acl(ino, kind, value).await;
+        }
+        let mode = translate::xattr_mode(flags)?;
+        let refused = |refusal: Refusal| {
+            if refusal == Refusal::Invalid {
+                self.log_invalid(name, &value);
+            }
+            of_refusal(&refusal)
+        };
+        match syntax::virtual_name(name.as_bytes()).and_then(Virtual::named) {
+            // A content that is too large for one attribute is passed in parts, which the mount collects in memory.
+            // Setting `cas-staged` then swaps the collected content in.
+            Some(Virtual::Stage) => {
+                let Part { id, offset, bytes } = Part::parse(&value).map_err(refused)?;
+                self.check_xattr_change(ino, name).await?;
+                self.mounted.files.staged().add(self.content_key(ino, id), offset, bytes)
+            }
+            Some(Virtual::CasStaged) => {
+                let cas = StagedCas::parse(&value).map_err(refused)?;
+                self.check_xattr_change(ino, name).await?;
+                Box::pin(self.swap_staged(ino, cas)).await
+            }
+            Some(Virtual::Expires) if is_past_date(&value) => Err(refused(Refusal::Invalid)),
+            _ => {
+                let (command, body) = syntax::set_attribute(ino, name.as_bytes(), &value, mode).map_err(refused)?;
+                self.check_quota_change(&command)?;
+                self.check_xattr_change(ino, name).await?;
+                self.submit_attribute(ino, command, body).await
+            }
+        }
+    }
+
+    /// Submit the command for an attribute, after the checks that this kind of command needs.
+    async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
+        match command {
+            Command::Transaction(transaction) => self.transact(ino, *transaction).await,
+            // Only the owner may make or change a folder for temporary files, because such a folder also deletes files
+            // in subdirectories to which the caller has no access. The first two commands make such a folder.
+            // `SetDefaultTtl` concerns one only if the directory is a folder already.
+            Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
+                let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
+                if makes_folder || self.is_temporary_folder(ino).await? {
+                    let directory = self.ask_for_change(ask::attributes(ino)).await?;
+                    self.check_owner_strictly(&directory)?;
+                }
+                self.submit(command).await.map(drop)
+            }
+            // A program may set the expiry of an `O_TMPFILE` file before it gives the file a name, so that the file
+            // never appears without the expiry. `SetExpiry` would refuse a file without a name as deleted.
+            Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
+                self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
+            }
+            Command::Replace { ino, expected, .. } => {
+                self.check_swap(ino, expected).await?;
+                self.submit_with(command, body).await.map(drop)
+            }
+            command => self.submit_with(command, body).await.map(drop),
+        }
+    }
+
+    /// Whether this directory is a folder for temporary files. Its `default-ttl` then has a space and a word after the
+    /// duration, as in `1h unchanged`.
+    async fn is_temporary_folder(&self, ino: Ino) -> Result<bool, Errno> {
+        match self.ask_for_change(ask::xattr(ino, "user.keelfs.default-ttl".into())).await {
+            Err(errno) if errno == Errno::ENODATA => Ok(false),
+            value => Ok(value?.contains(&b' ')),
+        }
+    }
+
+    /// Log why a value is invalid, because the caller gets only an error number.
+    fn log_invalid(&self, name: &OsStr, value: &[u8]) {
+        // Only the first line is shown. The rest of a `cas` is the content of a file.
+        let line = value.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let shown = line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+        let advice = syntax::advice(name.as_bytes());
+        let message = format!("cannot set {} to \"{shown}\": {advice}", name.as_bytes().escape_ascii());
+        self.mounted.warnings.warn(&message, &message);
+    }
+
+    pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
+        if let Some(kind) = AclKind::named(name.as_bytes()) {
+            self.check_owner(&self.attributes(ino).await?)?;
+            // Only a new access ACL can clear the setgid bit. A removal keeps the bit.
+            return self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await.map(drop);
+        }
+        let command = syntax::remove_attribute(ino, name.as_bytes()).map_err(|refusal| of_refusal(&refusal))?;
+        self.check_quota_change(&command)?;
+        self.check_xattr_change(ino, name).await?;
+        self.submit_attribute(ino, command, Bytes::new()).await
+    }
+
+    /// Set an ACL. A new access ACL clears the setgid bit, unless the caller is in the file's group or has
+    /// `CAP_FSETID`. The mount decides that itself: the kernel sends its decision only with `FUSE_SETXATTR_EXT`, which
+    /// fuser does not support.
+    async fn set_acl(&self, ino: Ino, kind: AclKind, value: Bytes) -> Result<(), Errno> {
+        let attributes = self.attributes(ino).await?;
+        self.check_owner(&attributes)?;
+        let keep_setgid = match kind {
+            // The caller's rights are slow to read, and matter only if the file has the bit.
+            AclKind::Access => {
+                attributes.mode & libc::S_ISGID != 0 && rights::may_keep_setgid(self.tid, self.credentials, &attributes)
+            }
+            AclKind::Default => true,
+        };
+        self.submit(Command::SetAcl { ino, kind, acl: Some(value), keep_setgid }).await.map(drop)
+    }
+
+    /// The checks before an attribute is set or removed that the kernel does not make reliably, or cannot make.
+    async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
+        let name = name.as_bytes();
+        if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
+            return Err(Errno::EPERM);
+        }
+        if needs_administrator(name) {
+            return self.check_security_change();
+        }
+        // The kernel applies its restrictions for `user.*` only to the full name, and not to the alias.
+        let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
+        if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
+    }
+}
+
+/// Whether this value of `user.keelfs.expires` is today's date or an earlier one. A date means 00:00 of that day, so
+/// such a value would delete the file at once.
+fn is_past_date(value: &[u8]) -> bool {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let date = syntax::strip_inside(value).unwrap_or(value);
+    // No date before 1970 is parsed, so `unsigned_abs` only converts the type.
+    syntax::parse_date(date).is_some_and(|begins| begins.unsigned_abs() <= now)
+}
