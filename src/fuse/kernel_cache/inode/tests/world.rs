@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// As `Call::after_truncation`, or as `Call::after_change` for an allocation.
+    /// As `Call::prepare_truncation_reply`, or as `Call::prepare_change_reply` for an allocation.
     fn reply_to_resize(&mut self, size: u8) {
         let changed = attributes(self.setting.call, size);
         self.inode.note_attributes(&changed);
@@ -469,7 +469,7 @@ impl World {
         Ok(())
     }
 
-    /// As `Call::after_change`, for a write that leaves the size as it is.
+    /// As `Call::prepare_change_reply`, for a write that leaves the size as it is.
     fn reply_to_write(&mut self) -> Result<(), MustWait> {
         let caller = self.new_caller(WRITER_TID);
         if self.has(Rule::GiveWay) {

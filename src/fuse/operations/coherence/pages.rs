@@ -1,0 +1,56 @@
+//! Two operations on the kernel's page cache: a read of pages that reaches the end of the file, and a forced
+//! write-back.
+
+use super::update::PAGE_READS_TIME;
+use crate::kernel_cache::times::PROCESS_TIME;
+use crate::operations::call::Call;
+use keelfs_fs::Ino;
+use keelfs_proxy::Head;
+use tokio::time::{sleep, timeout};
+
+/// Whether the size that a file had when its pages were read still holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SizeAtRead {
+    Current,
+    /// The file has grown meanwhile, so the pages should be read again.
+    Outgrown,
+}
+
+impl Call {
+    /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. The kernel lowers its size
+    /// to where the reply ends. `head`: the version and the size of the file when it was read.
+    pub async fn prepare_short_read_reply(&self, ino: Ino, offset: u64, head: &Head) -> SizeAtRead {
+        // Suppose that the file has shrunk to 100 bytes, and this read begins at 8192. Its reply is empty, so the
+        // kernel lowers its size to 8192. That is an update of the copy, so the kernel would then discard the
+        // unprocessed replies that have the real end at 100. So let such replies go first, with one wait for each kind:
+        // replies with attributes that are already sent, protected replies, and replies to reads of earlier pages.
+        if offset > head.size {
+            sleep(PROCESS_TIME).await;
+            self.wait_for_protected(ino).await;
+            let _ = timeout(PAGE_READS_TIME, self.mounted.files.overlay().page_reads_ended(ino, offset)).await;
+        }
+        let end = offset.max(head.size);
+        let is_current = self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller()));
+        if is_current.unwrap_or(true) { SizeAtRead::Current } else { SizeAtRead::Outgrown }
+    }
+
+    /// Have the kernel write back what programs have stored through mappings of this file.
+    pub async fn write_back_pages(&self, ino: Ino) {
+        // Take the update lock before looking for pages. Its holder may have recorded the pages as dropped, while the
+        // kernel is still writing them back.
+        let Some(lock) = self.lock_updates(ino).await else { return };
+        // Drop all pages, from the offset 0 on. The kernel writes dirty pages back before it drops them.
+        let update = self.inodes().and_then(ino, |inode| {
+            let update = inode.update_to_drop_pages(0)?;
+            inode.note_update(update, self.caller());
+            Some(update)
+        });
+        self.send_update(ino, update, lock).await;
+
+        // Older kernels write back from temporary copies of pages, so the notification does not wait for write-backs
+        // that had already begun. The overlay queues the writes and write-backs of a file. Enter that queue as a write
+        // without a range, which waits for all earlier write-backs.
+        let pending = self.mounted.files.overlay().write_arrived(ino, None);
+        pending.wait_in_queue().await;
+    }
+}

@@ -1,0 +1,97 @@
+//! Prepares the kernel for an ordinary reply with attributes, as to a `stat` or a lookup. What precedes the reply
+//! depends on what has changed:
+//!
+//! * **The content has changed.** A notification drops the cached pages. The size rises only after the
+//!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
+//! * **An open file has grown.** A notification raises the size, and discards the replies with a smaller one. A closed
+//!   file needs this only during a *resize*: while a truncation or an allocation of this mount extends the file, `stat`
+//!   shows at most the size in the copy.
+//! * **The mode, owner or link count has changed**, or a file has shrunk and the caller neither seeks nor reads pages.
+//!   Only the reply can bring the new value. So that reply is *protected*: notifications and the replies to writes wait
+//!   until it is processed.
+
+use super::update::POLL_PAUSE;
+use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
+use crate::operations::call::Call;
+use keelfs_fs::{Attributes, FileKind};
+use std::time::Instant;
+use tokio::time::{sleep, sleep_until};
+
+enum Plan {
+    Reply(PlannedReply),
+    /// An [unconditional](super::unconditional) reply to another thread could still bring a smaller size back.
+    WaitForUnconditional,
+}
+
+/// A reply with attributes, and what must happen before it is sent. The [`KernelInode`] has already recorded it.
+struct PlannedReply {
+    attributes: Attributes,
+    /// The notification to send first.
+    update: Option<Update>,
+    /// The reply must wait until then, for other threads to process their replies.
+    not_before: Option<Instant>,
+}
+
+impl Call {
+    pub fn caller(&self) -> Caller {
+        Caller { tid: self.tid, arrived: self.arrived }
+    }
+
+    /// Prepare the kernel for a reply with the attributes that this request has `found`. Returns the attributes to
+    /// reply with, which may be newer.
+    pub async fn prepare_reply(&self, found: Attributes, purpose: Purpose) -> Attributes {
+        let inodes = self.inodes();
+        let caller = self.caller();
+        let is_open = self.is_open(&found);
+
+        // A notification would make the kernel discard the protected replies to other threads, so they go first.
+        let (update_lock, needs_update) = inodes.note_attributes_then(&found, |inode| {
+            let needs_update = inode.update_before_reply(caller, is_open, purpose).is_some();
+            (inode.lock.clone(), needs_update)
+        });
+        if needs_update {
+            self.wait_for_protected(found.ino).await;
+        }
+
+        // Decide again under the update lock, because other requests may have updated the kernel meanwhile. If the
+        // reply must wait for an unconditional reply to another thread, release the lock and try again.
+        let (guard, planned) = loop {
+            let guard = update_lock.clone().lock_owned().await;
+            let plan = inodes.note_attributes_then(&found, |inode| plan_reply(inode, caller, is_open, purpose));
+            match plan {
+                Plan::Reply(planned) => break (guard, planned),
+                Plan::WaitForUnconditional => drop(guard),
+            }
+            sleep(POLL_PAUSE).await;
+        };
+
+        self.send_update(found.ino, planned.update, guard).await;
+        if let Some(time) = planned.not_before {
+            sleep_until(time.into()).await;
+        }
+        planned.attributes
+    }
+
+    pub fn is_open(&self, inode: &Attributes) -> bool {
+        inode.kind == FileKind::File && self.handles().is_open(inode.ino)
+    }
+}
+
+/// Decide what must precede a reply with the newest attributes. Unless the reply must wait, record it.
+fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: Purpose) -> Plan {
+    if inode.would_lose_growth(caller) {
+        return Plan::WaitForUnconditional;
+    }
+    // After its reply, the caller may read cached pages.
+    if is_open {
+        inode.pages.readers.note(caller.tid, Instant::now());
+    }
+
+    let update = inode.update_before_reply(caller, is_open, purpose);
+    if let Some(update) = update {
+        inode.note_update(update, caller);
+    }
+    let delay_until = inode.note_reply(caller, update.is_some());
+    let unlinks_until = inode.replies.unlinking.until(caller);
+    Plan::Reply(PlannedReply { attributes: inode.newest, update, not_before: delay_until.max(unlinks_until) })
+}

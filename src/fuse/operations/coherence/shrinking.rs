@@ -1,0 +1,70 @@
+//! Lowers the kernel's size of a file that has shrunk, before the caller seeks to its end or reads its pages.
+//!
+//! For example, another machine truncates a file from 200 to 100 bytes, and a program here calls `lseek(SEEK_END)`. The
+//! kernel may discard the reply with the size 100, and no notification lowers a size. So a thread of the mount, the
+//! [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
+
+use super::update::POLL_PAUSE;
+use crate::kernel_cache::inode::{Caller, KernelInode};
+use crate::kernel_cache::refresher::FileDescriptors;
+use crate::kernel_cache::times::LATE_TIME;
+use crate::mounted::Mounted;
+use crate::operations::call::Call;
+use fuser::Errno;
+use keelfs_fs::Ino;
+use tokio::time::{sleep, sleep_until};
+
+impl Call {
+    /// Have the refresher lower the kernel's size of a file that has shrunk, and that the caller has open. If the
+    /// refresher fails, only the reply to the caller can lower the size.
+    pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
+        let inodes = self.inodes();
+        let caller = self.caller();
+
+        // The refresher reaches the file through a descriptor of the caller.
+        let mounted = self.mounted.clone();
+        let find = move || mounted.kernel.refresher()?.find(caller.tid, ino);
+        let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
+            let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
+                           /proc: it needs Linux 5.9, the machine's pid namespace, and the capability SYS_PTRACE";
+            self.mounted.warnings.warn("descriptors", message);
+            return Ok(());
+        };
+
+        // An unconditional reply to another thread would bring the larger size back after the refresh.
+        while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
+            sleep(POLL_PAUSE).await;
+        }
+        // The refresh would make the kernel discard the protected replies to other threads.
+        let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
+        // The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
+        // discard the replies to the refresher, or raise the size again.
+        let others_until = inodes
+            .and_then(ino, |inode| if inode.may_seem_longer() { inode.others_update_until(caller) } else { None });
+        if let Some(until) = others_until {
+            sleep_until(until.into()).await;
+        }
+
+        // Read the attributes only now, because this mount may have changed the file during the waits. The refresher's
+        // request begins after such a change, so the kernel would accept its reply even with older attributes.
+        let found = self.attributes(ino).await?;
+        // No refresh is needed if the kernel has got the smaller size meanwhile.
+        let begin_if_needed =
+            |inode: &mut KernelInode| if inode.may_seem_longer() { Some(inode.begin_refresh()) } else { None };
+        let Some(drops_pages) = inodes.note_attributes_then(&found, begin_if_needed) else { return Ok(()) };
+        self.run_blocking_update(ino, lock, move |mounted| refresh(mounted, ino, file, drops_pages, caller)).await;
+        Ok(())
+    }
+}
+
+/// Run a refresh that [`KernelInode::begin_refresh`] has begun, and record its outcome. Blocks.
+fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, drops_pages: bool, caller: Caller) {
+    if drops_pages {
+        mounted.kernel.notifier().drop_pages(ino, 0);
+    }
+    let is_accepted = match mounted.kernel.refresher() {
+        Some(refresher) => refresher.refresh(file, LATE_TIME),
+        None => false,
+    };
+    mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_accepted, caller));
+}

@@ -1,0 +1,131 @@
+//! Sends the notifications of an [`Update`], under the inode's update lock.
+//!
+//! A notification makes the kernel discard the replies in flight. That must not happen to a *protected* reply, which
+//! brings a value that no notification can bring, such as a new mode. So a request first waits until the protected
+//! replies to other threads are processed, and then takes the lock.
+//!
+//! Cost: a notification blocks while the kernel is reading a page of the file, and only the mount's process can answer
+//! that read. If the process is killed meanwhile, the read is never answered, and the mount hangs until `umount -f`. To
+//! make that rare, a notification first waits a moment for such reads to end.
+
+use crate::kernel_cache::inode::{Caller, Update};
+use crate::kernel_cache::times::PROCESS_TIME;
+use crate::mounted::Mounted;
+use crate::operations::call::Call;
+use keelfs_fs::Ino;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{sleep_until, timeout};
+
+/// How long a notification waits for the reads of pages to end, before it is sent nevertheless.
+pub const PAGE_READS_TIME: Duration = Duration::from_millis(100);
+/// The pause between two looks at an inode's record, while a request waits for it to change.
+pub const POLL_PAUSE: Duration = Duration::from_millis(1);
+/// How long a reply or a notification waits for protected replies.
+const PROTECTED_WAIT_TIME: Duration = PROCESS_TIME.saturating_mul(3);
+
+/// The guard of an inode's update lock.
+pub type UpdateGuard = OwnedMutexGuard<()>;
+
+impl Call {
+    /// Take the update lock of an inode. `None`: the kernel does not know the inode.
+    pub(super) async fn lock_updates(&self, ino: Ino) -> Option<UpdateGuard> {
+        let lock = self.inodes().with(ino, |inode| inode.lock.clone())?;
+        Some(lock.lock_owned().await)
+    }
+
+    /// As [`Call::lock_updates`], after the protected replies are processed. The request that had the lock before may
+    /// have added such a reply, so this waits a second time if necessary.
+    pub(super) async fn lock_after_protected(&self, ino: Ino) -> Option<UpdateGuard> {
+        self.wait_for_protected(ino).await;
+        let lock = self.lock_updates(ino).await?;
+        if self.protected_until(ino).is_none() {
+            return Some(lock);
+        }
+        drop(lock);
+        self.wait_for_protected(ino).await;
+        self.lock_updates(ino).await
+    }
+
+    /// Wait until the kernel has processed the replies that it must not discard, for [`PROTECTED_WAIT_TIME`] at most.
+    pub(super) async fn wait_for_protected(&self, ino: Ino) {
+        let deadline = Instant::now() + PROTECTED_WAIT_TIME;
+        while let Some(until) = self.protected_until(ino)
+            && Instant::now() < deadline
+        {
+            sleep_until(until.min(deadline).into()).await;
+        }
+    }
+
+    /// Until when a protected reply to another thread may be unprocessed. `None`: there is no such reply any more.
+    fn protected_until(&self, ino: Ino) -> Option<Instant> {
+        let until = self.inodes().and_then(ino, |inode| inode.replies.protected.until(self.caller()));
+        until.filter(|until| *until > Instant::now())
+    }
+
+    /// Send the notifications of an update, if there is one, and then release the lock.
+    pub(super) async fn send_update(&self, ino: Ino, update: Option<Update>, lock: UpdateGuard) {
+        let Some(update) = update else { return };
+        let caller = self.caller();
+        self.run_blocking_update(ino, lock, move |mounted| notify(mounted, ino, update, caller)).await;
+    }
+
+    /// Run `update`, which may block on pages, and then release the lock.
+    ///
+    /// The inode's record has already recorded the update, so it must happen. It gets a task of its own, because the
+    /// task of a request ends if its caller is killed.
+    pub(super) async fn run_blocking_update(
+        &self,
+        ino: Ino,
+        lock: UpdateGuard,
+        update: impl FnOnce(&Mounted) + Send + 'static,
+    ) {
+        let mounted = self.mounted.clone();
+        let sent = self.mounted.runtime.spawn(async move {
+            // The update would block on a page that is being read. So wait for the reads at all offsets of the file.
+            let _ = timeout(PAGE_READS_TIME, mounted.files.overlay().page_reads_ended(ino, u64::MAX)).await;
+            let run = move || {
+                update(&mounted);
+                drop(lock);
+            };
+            tokio::task::spawn_blocking(run).await
+        });
+        // An error means that the mount is ending.
+        let _ = sent.await;
+    }
+}
+
+/// Send the notifications of an update. Blocks.
+fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
+    let notifier = mounted.kernel.notifier();
+    let inodes = mounted.kernel.inodes();
+
+    // Either notification makes the kernel discard the replies in flight.
+    if let Some(offset) = update.drop_from {
+        notifier.drop_pages(ino, offset);
+    } else if update.discards {
+        notifier.drop_attributes(ino);
+    }
+    if update.awaits_readers {
+        let readers = inodes.with(ino, |inode| inode.pages.readers.take_others(caller.tid));
+        readers.unwrap_or_default().wait();
+    }
+
+    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile. A truncation that
+    // completes from now on waits until `is_extending` is cleared.
+    let extend_to = inodes.and_then(ino, |inode| {
+        inode.size.is_extending = update.extend_to.is_some();
+        update.extend_to.map(|size| size.min(inode.newest.size))
+    });
+    let min_size = extend_to.unwrap_or(0);
+    if min_size > 0 {
+        notifier.extend(ino, min_size);
+    }
+
+    // Other requests wait for a notification until some time after it was recorded. It was recorded when it was
+    // planned, but the steps above may have taken long. So record it again, to count that time from now.
+    inodes.with(ino, |inode| {
+        inode.size.is_extending = false;
+        inode.note_invalidation(min_size, caller);
+    });
+}

@@ -1,0 +1,59 @@
+//! Copies a range of a file within the cluster, so that the bytes usually need not pass through the mount.
+
+use super::position::Position;
+use crate::abi::errno::{CallKind, of_failure};
+use crate::operations::call::{Call, typed};
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{Attributes, Command};
+use keelfs_proxy::ask::Copied;
+
+/// The most bytes that the reply to `copy_file_range` can report: its count has 32 bits. Rounded down to whole pages.
+const COPY_BYTES_MAX: u64 = !4095u32 as u64;
+
+impl Call {
+    /// `copy_file_range(2)`. Returns the number of copied bytes. If it is less than `length`, the caller continues with
+    /// another call.
+    pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
+        // The source may be in `.snapshots`, where the kernel has other inode numbers than the cluster.
+        let from = Position { ino: self.cluster_ino(from.ino), ..from };
+        let command = Command::CopyRange {
+            from: from.ino,
+            from_offset: from.offset,
+            to: to.ino,
+            to_offset: to.offset,
+            length: length.min(COPY_BYTES_MAX),
+        };
+        // The cluster copies the range itself, unless a write of the same bytes is faster.
+        let Copied(bytes) = match self.small_source(from, to, length).await? {
+            Some(data) if data.is_empty() => return Ok(0),
+            Some(data) => {
+                let write = Command::Write { ino: to.ino, offset: to.offset, length: data.len() as u32 };
+                self.change(to.ino, Some(to_handle), write, data.clone()).await?;
+                Copied(data.len() as u64)
+            }
+            None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
+        };
+        // The kernel raises its size to the end of the copied bytes, if there are any.
+        let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
+        self.prepare_change_reply(to.ino, None, min_size).await;
+        self.sync_for(to.ino, to_handle).await?;
+        u32::try_from(bytes).map_err(|_| Errno::EIO)
+    }
+
+    /// With write-behind, a copy from a small file without holes into another file is faster as a write, because a
+    /// write can be queued. Returns the bytes to write in that case.
+    async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
+        if !self.mounted.writes_behind() || from.ino == to.ino {
+            return Ok(None);
+        }
+        let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;
+        if size > BODY_BYTES_MAX as u64 || allocated != size {
+            return Ok(None);
+        }
+        let length = length.min(BODY_BYTES_MAX as u64) as u32;
+        let read = self.proxy().read(from.ino, from.offset, length, self.deadline).await;
+        read.map(Some).map_err(|failure| of_failure(&failure, CallKind::Change))
+    }
+}

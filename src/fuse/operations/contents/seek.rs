@@ -1,0 +1,42 @@
+//! Finds the data and the holes of a sparse file. The kernel handles the other kinds of `lseek(2)` itself.
+
+use crate::operations::call::Call;
+use fuser::Errno;
+use keelfs_fs::{Attributes, HOLE_BLOCK_BYTES, Ino};
+use keelfs_proxy::ask;
+
+impl Call {
+    /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`. Holes are reported in whole blocks.
+    pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
+        let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
+        let Attributes { size, allocated, .. } = self.attributes(ino).await?;
+        // If the file has holes and is mapped, a store may have filled a hole without the cluster knowing yet.
+        if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
+            self.write_back_pages(ino).await;
+        }
+
+        let found = match whence {
+            _ if offset >= size => None,
+            libc::SEEK_DATA => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
+            libc::SEEK_HOLE => match self.ask(ask::empty_block(ino, offset)).await {
+                // Nodes of earlier releases lack this query. So if the offset is in data, report the next hole at the
+                // end of the file, which `lseek` allows.
+                Err(Errno::EOPNOTSUPP) => {
+                    let is_in_data = self.next_data_block(ino, offset).await?.is_some_and(|block| block <= offset);
+                    Some(if is_in_data { size } else { offset })
+                }
+                found => found?,
+            },
+            _ => return Err(Errno::EINVAL),
+        };
+        i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
+    }
+
+    /// The start of the first block with data, from the block that contains `offset` on.
+    async fn next_data_block(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Errno> {
+        let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
+        let seeks_hole = false;
+        let data = self.ask(ask::seek(ino, block_of(offset), seeks_hole)).await?;
+        Ok(data.map(block_of))
+    }
+}

@@ -1,0 +1,115 @@
+//! Writes to a file, and `fsync`. The kernel sends three kinds of writes:
+//!
+//! * A *direct* write bypasses the page cache. This is the usual `write(2)`.
+//! * A write *through pages* is a `write(2)` whose data the kernel has also copied into its page cache.
+//! * A [write-back](super::write_back) contains pages that programs have changed through a mapping.
+//!
+//! All three first wait for their turn in the queue of the [overlay](crate::files::overlay).
+
+use super::handle::{reads_pages, syncs};
+use super::position::{Position, WriteAt};
+use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
+use crate::fencing::open_files::Mapper;
+use crate::files::overlay::PendingWrite;
+use crate::operations::call::{Call, typed};
+use crate::operations::fencing::OpenHandle;
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{Attributes, Command, Ino, Reply};
+
+impl Call {
+    /// Write data, and return its length. `target` says where the data goes. `at` is where the kernel assumes that it
+    /// goes, which may be wrong for an append. `pending`: the result of [`WriteAt::register`].
+    pub async fn write(
+        &self,
+        at: Position,
+        handle: u64,
+        target: WriteAt,
+        data: Bytes,
+        pending: PendingWrite,
+    ) -> Result<u32, Errno> {
+        let ino = at.ino;
+        let length = u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?;
+        // A write and a write-back of the same range must not be in flight together.
+        let turn = tokio::time::timeout_at(self.deadline.into(), pending.wait_in_queue()).await;
+        turn.map_err(|_| NOT_APPLIED)?;
+
+        let command = match target {
+            WriteAt::At(offset) => Command::Write { ino, offset, length },
+            WriteAt::End => Command::Append { ino, length },
+            WriteAt::Pages(offset) => {
+                return self.write_back(Position { ino, offset }, data, &pending).await.map(|()| length);
+            }
+        };
+        if reads_pages(handle) {
+            return Box::pin(self.write_through_pages(at, handle, command, data)).await.map(|()| length);
+        }
+
+        // This is a direct write.
+        let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
+        // The overlay needs the offset where the data really went. But `prepare_change_reply` needs the end that the
+        // kernel has assumed, because the kernel raises its size of the file to that end.
+        let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
+        pending.completed(offset, written.version, written.size, data);
+        self.prepare_change_reply(ino, Some(&written), at.offset.saturating_add(length.into())).await;
+        Ok(length)
+    }
+
+    /// A write that the kernel has already copied into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
+    /// must not remember this write: laying it over a write-back would undo the stores that were made to the page
+    /// since.
+    async fn write_through_pages(&self, at: Position, handle: u64, command: Command, data: Bytes) -> Result<(), Errno> {
+        let Position { ino, offset } = at;
+        let overlay = self.mounted.files.overlay();
+        let end = offset.saturating_add(data.len() as u64);
+        // The kernel may keep a page locked until the reply, as it does during a read of pages. A notification that
+        // drops the page would block on that lock. The mount waits for reads of pages before it drops pages, so
+        // register this write as such a read.
+        let _locked_page = overlay.page_read_arrived(ino, offset);
+        // The pages have the data already, although the write may fail. So they match no version of the file.
+        self.inodes().with(ino, |inode| inode.mark_pages_outdated());
+        self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
+        let written: Attributes = typed(self.change(ino, Some(handle), command, data).await?)?;
+        // Older writes to this range must not be laid over the new data either.
+        overlay.cleared(ino, offset..end, written.version);
+        self.prepare_paged_write_reply(&written, end).await;
+        Ok(())
+    }
+
+    /// Submit a change of this file. If it came through a handle, it also fails if the locks that were taken through
+    /// that handle have been lost.
+    pub(super) async fn change(
+        &self,
+        ino: Ino,
+        handle: Option<u64>,
+        command: Command,
+        body: Bytes,
+    ) -> Result<Reply, Errno> {
+        let Some(handle) = handle else { return self.submit_with(command, body).await };
+        let changed = self.submit_unless_fenced(Some(OpenHandle { ino, handle }), command, body).await;
+        let changed = changed.map_err(|failure| of_failure(&failure, CallKind::Change));
+        if let Err(errno) = changed {
+            self.note_failed_handle(ino, handle, errno);
+        }
+        changed
+    }
+
+    /// `fsync(2)`: wait until the changes that write-behind has queued are durable. Fails if the caller may be syncing
+    /// queued changes that were lost. Without a handle, the caller syncs a directory.
+    pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
+        // If no mount at this path has used write-behind, each change was durable when its call returned.
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
+        self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
+        if let Some(handle) = handle {
+            self.check_kernel_worker(ino, handle).await?;
+        }
+        let is_directory = handle.is_none();
+        let has_lost_changes = losses.fails_sync(self.tid, ino, is_directory).await;
+        if has_lost_changes { Err(Errno::EIO) } else { Ok(()) }
+    }
+
+    /// Sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
+    pub(super) async fn sync_for(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        if syncs(handle) { self.sync(ino, Some(handle)).await } else { Ok(()) }
+    }
+}

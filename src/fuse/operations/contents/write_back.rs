@@ -1,0 +1,99 @@
+//! Writes back the pages that programs have changed through a shared mapping.
+//!
+//! For example, a program stores a byte in a mapped page, and exits. The kernel sends the page later, when no program
+//! may be left to get an error. So the mount sends the page again after a passing failure, and logs a final one.
+//!
+//! Invariant: a write-back does not extend the file, except in a race on nodes of earlier releases.
+
+use super::position::Position;
+use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
+use crate::files::overlay::PendingWrite;
+use crate::operations::call::Call;
+use crate::operations::fencing::PagesError;
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{Attributes, Command, Ino, Query, Refusal};
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask;
+use std::time::{Duration, Instant};
+
+/// How long one try to write pages back may take. Each try is a separate command. Retrying a single command for longer
+/// would not help: once a node has left a command unanswered, the proxy reports its outcome as unknown, even if a node
+/// later says that it does not know the command.
+const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
+/// The pause before pages are sent again after a failure.
+const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
+
+impl Call {
+    /// Write back `data`, which has had its turn in the overlay's queue as `pending`.
+    pub(super) async fn write_back(&self, at: Position, data: Bytes, pending: &PendingWrite) -> Result<(), Errno> {
+        let Position { ino, offset } = at;
+        // Watchers get an event when a changed file is closed. For other writes, `change` records the change.
+        self.handles().note_written(ino);
+        let pages = pending.with_newer_writes(offset, data);
+        let written = self.await_pages(ino, Box::pin(self.overwrite_with_retries(at, pages))).await;
+        if let Err(errno) = written {
+            self.report_failed_write_back(ino, errno);
+        }
+        written
+    }
+
+    /// Write back pages of a mapping. Retries until the deadline, unless the pages are
+    /// [fenced](crate::operations::fencing) because their program has lost a lock. The kernel sends pages with any
+    /// handle of the file, so the handle does not matter.
+    async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
+        self.identify_mappers(at.ino, None).await;
+        // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
+        // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.
+        let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
+        let _permit = permit.map_err(|_| Errno::EIO)?;
+        loop {
+            match self.overwrite_once(at, &pages).await {
+                Ok(()) => return Ok(()),
+                // The session has ended since the pages were checked for lost locks. The next try checks them again.
+                Err(PagesError::CheckOutdated) if self.is_past_deadline() => return Err(NOT_APPLIED),
+                Err(PagesError::CheckOutdated) => {}
+                // The pages may have been written, but writing them again is harmless: the mapping still shows these
+                // bytes.
+                Err(PagesError::Failed(
+                    Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown,
+                )) if !self.is_past_deadline() => {}
+                Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, CallKind::Change)),
+            }
+            tokio::time::sleep(WRITE_BACK_PAUSE).await;
+        }
+    }
+
+    /// One try to write pages back, without extending the file. The kernel cuts pages at the size that it knows, but
+    /// another mount may have truncated the file since.
+    async fn overwrite_once(&self, at: Position, pages: &Bytes) -> Result<(), PagesError> {
+        let Position { ino, offset } = at;
+        let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
+        let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
+        match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
+            // Nodes of earlier releases lack `Overwrite`.
+            Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
+            written => return written.map(drop),
+        }
+
+        // Instead, ask for the size, and write only the bytes within it. A truncation can still come in between.
+        let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
+        let bytes_within = size.saturating_sub(offset).min(pages.len() as u64);
+        let within = pages.slice(..bytes_within as usize);
+        submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
+    }
+
+    /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
+    /// never learns of the error.
+    fn report_failed_write_back(&self, ino: Ino, errno: Errno) {
+        self.inodes().with(ino, |inode| inode.mark_pages_outdated());
+        self.mounted.fencing.open_files().note_failed_write_back(ino);
+        let why = std::io::Error::from_raw_os_error(errno.code()).to_string();
+        let number = ino.0;
+        let message = format!(
+            "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \
+             such errors to the program"
+        );
+        self.mounted.warnings.warn(&why, message);
+    }
+}

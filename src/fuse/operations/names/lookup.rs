@@ -1,0 +1,91 @@
+//! Looks up a name in a directory, and decides what the kernel may cache of the result.
+//!
+//! Most lookups become the query `Lookup`. The exceptions are `.` and `..`, and the directory `.snapshots` with all
+//! that is in it.
+
+use super::entry::Entry;
+use crate::abi::translate;
+use crate::files::alias::{SNAPSHOTS, is_alias};
+use crate::operations::call::{Call, typed};
+use fuser::Errno;
+use keelfs_fs::{Answer, Attributes, Ino, Location, Query};
+use keelfs_proxy::ask;
+use std::ffi::OsStr;
+
+impl Call {
+    /// Look up a name. `None`: the name does not exist, and the kernel may cache that.
+    ///
+    /// The kernel resolves `.` and `..` in paths itself. It looks them up only for the file handles of NFS exports and
+    /// of `open_by_handle_at(2)`, where `.` means the inode with this number.
+    pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
+        let found = match name.as_encoded_bytes() {
+            // The number of an inode in a snapshot depends on the `.snapshots` through which it was reached, and a file
+            // handle does not say which one that was.
+            b"." | b".." if is_alias(parent) || parent.snapshot().is_some() => return Err(Errno::ESTALE),
+            b"." => self.by_number(parent).await?,
+            b".." => self.ask(ask::parent(parent)).await?,
+            _ => return self.lookup_name(translate::location(parent, name)?).await,
+        };
+        self.entry(found).await.map(Some)
+    }
+
+    async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
+        let name = at.name.clone();
+        self.check_lookup(at.parent).await?;
+        // The directory `.snapshots` is made up by the mount, so the kernel knows it, and all that is in it, by made-up
+        // numbers: *aliases*. A program may still have that `.snapshots` open after a real directory of the same name
+        // has been created. Its lookups then go to the real directory, if the caller is root or the owner of that
+        // directory, and may write to it. Other callers get `ESTALE`.
+        let parent = match self.handles().alias(at.parent) {
+            None => at.parent,
+            Some(alias) => match Box::pin(self.real_directory(alias)).await? {
+                Some(real) => real,
+                None => return Box::pin(self.lookup_in_alias(alias, name)).await.map(Some),
+            },
+        };
+
+        // The kernel cannot forget a removed directory while it has names in it, even names that do not exist. Record
+        // the name, so that the mount can have it dropped if the directory is removed (see `forget.rs`).
+        self.handles().note_name(parent, name.as_bytes());
+        let query = Query::Lookup { parent, name };
+        let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
+            Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
+                return Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some);
+            }
+            Err(Errno::ENOENT) => {
+                let may_cache_absence = self.try_grant_name(at, None).await;
+                return if may_cache_absence { Ok(None) } else { Err(Errno::ENOENT) };
+            }
+            answer => typed(answer?)?,
+        };
+
+        self.note_name_for_locks(found.ino, &at);
+        let entry = self.entry(found).await?;
+        let may_cache_name = self.try_grant_name(at, Some(&found)).await;
+        // The cache time of a name begins only when the caller runs again and processes this reply, and the mount must
+        // learn that moment. If the caller's process has several threads, `/proc` may not show it, and the only sure
+        // sign is the caller's next request. Without cached attributes, the caller must send one to continue its path.
+        let may_cache_attributes = !(may_cache_name && self.has_several_threads());
+        Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
+    }
+
+    /// Answer a lookup. After a miss of the cache, the directory's listing may be read ahead.
+    pub async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
+        if let Some(answer) = self.cached(query) {
+            return answer;
+        }
+        let answer = self.query(query.clone()).await?;
+        // If the answer is not cached now, the mount has no lease, and would not keep the listing either.
+        if self.cached(query).is_some() {
+            self.prefetch(parent).await;
+        }
+        Ok(answer)
+    }
+
+    /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.
+    async fn by_number(&self, ino: Ino) -> Result<Attributes, Errno> {
+        let found = self.attributes(ino).await?;
+        let is_deleted = found.nlink == 0 && !self.handles().is_in_use(ino);
+        if is_deleted { Err(Errno::ESTALE) } else { Ok(found) }
+    }
+}

@@ -1,0 +1,127 @@
+//! Opens files, and creates the files that `open(2)` asks for.
+//!
+//! An open writes no entry to the log. The mount only counts it, so that it can tell the cluster whether it still uses
+//! an inode that has lost its last name.
+
+use super::entry::Entry;
+use crate::abi::errno::{CallKind, of_failure};
+use crate::abi::translate::{self, CreateMode};
+use crate::files::handles::OpenGuard;
+use crate::operations::call::{Call, typed};
+use crate::operations::permissions::{mode_permits_open, wanted_by_open};
+use fuser::Errno;
+use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal};
+use keelfs_proxy::{Failure, Freshness};
+use std::ffi::OsStr;
+
+/// An open file or directory.
+pub struct Opened {
+    pub attributes: Attributes,
+    /// The flags of `open(2)`.
+    pub flags: i32,
+    pub open: OpenGuard,
+    /// The thread that has opened it.
+    pub tid: u32,
+    /// The cluster was [unreachable](crate::operations::waiting), so the kernel may have permitted this open of a
+    /// directory by outdated permissions. The mount must check the current ones before it lists the directory.
+    pub is_unchecked: bool,
+}
+
+/// An open file that a reply returns to the kernel together with its inode.
+pub struct Created {
+    pub entry: Entry,
+    pub flags: i32,
+    pub open: OpenGuard,
+}
+
+impl Call {
+    /// Open an inode whose permissions the kernel has checked. If another client has changed them, the kernel may have
+    /// used the old ones, so the mount checks them again.
+    pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        let opened = self.open(ino, flags).await?;
+        self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));
+        self.check_new_permissions(ino, wanted_by_open(flags)).await?;
+        Ok(opened)
+    }
+
+    /// Count an open, and then read the attributes, or truncate the file if the flags have `O_TRUNC`. The count comes
+    /// first, so that the cluster cannot delete the inode after the mount has found that it exists.
+    async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        let open = self.count_open(ino).await?;
+        // The link count is not checked, so a file that has lost its name since the kernel's lookup is opened too.
+        // ESTALE would make the kernel resolve the path again, but only once. An open of a file that others keep
+        // replacing could then fail.
+        let attributes = match flags & libc::O_TRUNC {
+            0 => self.attributes(ino).await?,
+            _ => {
+                let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
+                self.change_attributes(ino, None, changes).await?
+            }
+        };
+        Ok(Opened { attributes, flags, open, tid: self.tid, is_unchecked: false })
+    }
+
+    /// Count an open of this inode, so that the cluster keeps the inode even if it loses its names. `ESTALE`: the mount
+    /// has already told the cluster that it does not use the inode.
+    async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
+        // The cluster asks only mounts with a session which orphans they use, so wait for the session. The exception is
+        // a mount that allows stale reads: it must open files even without a majority, and so without a session.
+        if self.mounted.options.freshness != Freshness::Nearest {
+            let session = self.proxy().session(self.deadline).await;
+            session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
+        }
+        self.handles().open(ino).ok_or(Errno::ESTALE)
+    }
+
+    /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
+    pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
+        let location = translate::location(parent, name)?;
+        let CreateMode { mode, umask } = mode;
+        let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
+        match self.try_submit(make).await {
+            Err(Failure::Refused(Refusal::NameTaken)) if flags & libc::O_EXCL == 0 => {
+                self.open_existing(&location, flags).await
+            }
+            outcome => {
+                let reply = outcome.map_err(|failure| of_failure(&failure, CallKind::Change))?;
+                let made: Attributes = typed(reply)?;
+                self.note_name_for_locks(made.ino, &location);
+                // If another mount has already removed the file, ESTALE makes the kernel create it again.
+                let open = self.count_open(made.ino).await?;
+                // A new file counts as written, so that its close is reported to watchers even if it stays empty.
+                self.handles().note_written(made.ino);
+                Ok(Created { entry: self.new_entry(&location, made).await?, flags, open })
+            }
+        }
+    }
+
+    /// The name did not exist when the kernel looked it up, but exists now. The kernel does not check permissions on
+    /// the file that `create` returns. So the file is opened only if the caller owns it and its mode permits the open.
+    /// Otherwise `ESTALE` makes the kernel look up the name again and check the permissions itself.
+    async fn open_existing(&self, location: &Location, flags: i32) -> Result<Created, Errno> {
+        let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
+        let found: Attributes = self.query(query).await.and_then(typed).map_err(|_| Errno::ESTALE)?;
+        // For a file of another owner, the mode does not decide: an ACL or the sysctl fs.protected_regular may apply.
+        let is_own = found.kind == FileKind::File && found.uid == self.credentials.uid;
+        if !is_own || !mode_permits_open(&found, self.credentials, flags) {
+            return Err(Errno::ESTALE);
+        }
+        self.note_name_for_locks(found.ino, location);
+        let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
+        Ok(Created { entry: self.entry(attributes).await?, flags, open })
+    }
+
+    /// Create and open a file without a name (`O_TMPFILE`).
+    pub async fn create_nameless(&self, parent: Ino, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
+        let CreateMode { mode, umask } = mode;
+        while !self.is_past_deadline() {
+            let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
+            // The new inode is an orphan. If the cluster has already asked whether this mount uses it, the answer was
+            // no, and the cluster will delete it. The open then fails, so create another file.
+            if let Some(open) = self.handles().open_nameless(made.ino) {
+                return Ok(Created { entry: self.entry(made).await?, flags, open });
+            }
+        }
+        Err(Errno::ETIMEDOUT)
+    }
+}

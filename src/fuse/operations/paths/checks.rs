@@ -1,0 +1,63 @@
+//! Checks whether a name may be cached, and whether a cached name is still right.
+
+use crate::files::alias::{SNAPSHOTS, is_alias};
+use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
+use crate::operations::call::Call;
+use crate::operations::xattrs::lists_acl;
+use fuser::Errno;
+use keelfs_fs::{Ino, Location, Query};
+use keelfs_proxy::ask;
+use std::time::Instant;
+
+impl Call {
+    /// Whether the kernel may cache the name of a grant that was just recorded.
+    pub(super) async fn may_cache(&self, names: &CachedNames, id: GrantId) -> bool {
+        let Some(name) = names.grants().get(id).cloned() else { return false };
+        let parent = name.at.parent;
+        // No name is cached that leads to `.snapshots`, or lies below it. (An *alias* is the kernel's number for an
+        // inode there.) Nor is a name in a *contended* directory, where a change has lately had to wait for a name.
+        let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
+        if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
+            return false;
+        }
+        // The kernel must know both inodes under one node id each, and must have the parent's current permissions.
+        if !self.has_one_node(parent) || name.found.is_some_and(|ino| !self.has_one_node(ino)) {
+            return false;
+        }
+        let has_known_permissions = self.inodes().with(parent, |inode| inode.has_known_permissions()).unwrap_or(false);
+        if !has_known_permissions {
+            return false;
+        }
+
+        // Under a lease, the proxy drops a cached answer as soon as it hears of a change that touches the answer. So if
+        // the proxy still has the answer to this lookup, the mount has heard of no change of the name.
+        let is_unchanged = self.proxy().has_lease() && self.cached(&lookup_query(&name.at)).is_some();
+        is_unchanged && self.is_right(&name).await
+    }
+
+    /// Whether the cached name is right: it leads where the kernel thinks, and the kernel has the inode's current mode,
+    /// owner and link count. Those matter because calls such as `chmod` use the kernel's values, which only a new
+    /// lookup would update. An inode with an ACL never passes, because nothing shows whether a cached ACL is current.
+    pub(super) async fn is_right(&self, name: &CachedName) -> bool {
+        let CachedName { at, found } = name;
+        let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
+        let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
+        let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
+        let is_known = self.inodes().with(ino, |inode| {
+            inode.note_attributes(&current);
+            inode.has_known_permissions() && !inode.may_have_acl()
+        });
+        is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
+    }
+
+    /// Whether the kernel knows this inode under exactly one FUSE node id, and is not moving it to another parent. This
+    /// is false for the root of a mount of a subdirectory, which another directory can replace without any change of
+    /// this inode.
+    pub(super) fn has_one_node(&self, ino: Ino) -> bool {
+        self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
+    }
+}
+
+pub fn lookup_query(at: &Location) -> Query {
+    Query::Lookup { parent: at.parent, name: at.name.clone() }
+}

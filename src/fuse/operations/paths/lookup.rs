@@ -1,0 +1,80 @@
+//! Decides whether the kernel may cache the result of a lookup, and if so, records the grant.
+//!
+//! A name gets a grant only if the mount will hear of each change of the name, and can learn when the caller has
+//! processed the reply.
+
+use crate::kernel_cache::names::{CachedName, CachedNames};
+use crate::operations::call::Call;
+use keelfs_base::proc;
+use keelfs_fs::{Attributes, FileKind, Ino, Location};
+use std::time::Instant;
+
+impl Call {
+    /// Prepare the reply to a lookup, and try to record a grant for its result. Returns whether the name has got the
+    /// grant, so that the kernel may cache it.
+    pub async fn try_grant_name(&self, at: Location, found: Option<&Attributes>) -> bool {
+        let Some(names) = self.mounted.kernel.names() else { return false };
+        // Ask before `note_lookup` below, after which the lookup no longer seems to be the first.
+        let may_sleep = found.is_some_and(|found| self.may_sleep_on_reply(found));
+
+        // A name is cached only if it is stable. The inode must have no other name, through which it could change
+        // without putting this name in doubt. And it must not have moved lately, or a late reply could move it back.
+        if let Some(found) = found {
+            let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
+            if !has_stable_name {
+                if found.kind == FileKind::Directory {
+                    wait_for_former_names(names, found.ino, &at).await;
+                }
+                return false;
+            }
+        }
+
+        let name = CachedName { at, found: found.map(|found| found.ino) };
+        let is_wanted = names.policy().note_lookup(&name, Instant::now());
+        if !is_wanted || may_sleep || !self.proxy().has_lease() {
+            return false;
+        }
+        // If the caller's process has several threads, only names of directories are cached (`has_several_threads`).
+        let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
+        if !is_directory && self.has_several_threads() {
+            return false;
+        }
+
+        // Record the grant first, and then check the name. In the other order, a change between the two steps would
+        // find no grant, and the kernel would cache the old name.
+        let Some(id) = names.grant(name, self.caller()) else { return false };
+        let may_cache = Box::pin(self.may_cache(names, id)).await;
+        if !may_cache {
+            names.grants().remove(id);
+        }
+        may_cache
+    }
+
+    /// Whether the caller may go to sleep while it is still processing a reply with this inode. For example, at the
+    /// first lookup of an inode, the kernel may wait for memory for that inode. The mount would mistake that sleep for
+    /// proof that the 40 ms have begun. Also true if the mount has no record of the inode.
+    fn may_sleep_on_reply(&self, found: &Attributes) -> bool {
+        let is_open = self.is_open(found);
+        self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)).unwrap_or(true)
+    }
+
+    /// Whether the caller's process may have several threads.
+    ///
+    /// The kernel shows only the sum of the times that such threads have spent in user mode. So if the caller goes on
+    /// computing without a sleep, only its next request proves that it has processed a reply. The mount can force that
+    /// request only for a directory: it lets the kernel cache the name but not the attributes, which the caller needs
+    /// to continue its path.
+    pub fn has_several_threads(&self) -> bool {
+        !proc::is_only_thread(self.tid)
+    }
+}
+
+/// Wait until the grants have ended that this directory has under other names than `at`.
+///
+/// Say that another mount has renamed `a/d` to `b/d`, which a lookup has found. The kernel allows a directory only one
+/// name, so it moves its cached `a/d` to `b/d`. A late reply for `a/d` would then give its 40 ms to `b/d`, which has no
+/// grant.
+async fn wait_for_former_names(names: &CachedNames, directory: Ino, at: &Location) {
+    let old = names.grants().elsewhere(directory, at);
+    Box::pin(names.wait_until_ended(old)).await;
+}

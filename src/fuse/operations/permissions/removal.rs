@@ -1,0 +1,93 @@
+//! Checks that the caller may remove or rename the entries of a directory.
+//!
+//! In a *sticky* directory, such as `/tmp`, an unprivileged user may remove a file only if that user owns the file or
+//! the directory.
+
+use crate::abi::errno::{CallKind, of_failure};
+use crate::callers::mounts;
+use crate::callers::rights::{self, EXECUTE, WRITE};
+use crate::operations::call::{Call, typed};
+use fuser::Errno;
+use keelfs_fs::{Attributes, FileKind, Ino, Query, Step};
+use keelfs_proxy::ask;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+impl Call {
+    /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
+    /// that it saw at the name, but another mount may have replaced that file since.
+    ///
+    /// If the caller may not, the error is `ESTALE`, which makes the kernel look up the name and check again. The
+    /// kernel does so only once, so stale attributes must not cause that error.
+    pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
+        let uid = self.credentials.uid;
+        if uid == 0 || uid == file.uid {
+            return Ok(());
+        }
+
+        // First use the state of the connected node as it is, which may be stale.
+        let peeked = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
+        let peeked = peeked.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
+        if !is_restricted(&peeked, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
+            return Ok(());
+        }
+
+        // The removal seems forbidden, and no capability permits it. Confirm that with linearizable queries.
+        let directory = self.ask_for_change(ask::attributes(directory)).await?;
+        let file = self.ask_for_change(ask::attributes(file.ino)).await?;
+        if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
+    }
+
+    /// Check that the caller could take the steps of a transaction in this directory with `rename(2)` and `unlink(2)`.
+    /// A transaction arrives as an extended attribute, so the kernel has checked only that the caller may write.
+    pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
+        let directory = self.ask_for_change(ask::attributes(ino)).await?;
+        if directory.kind != FileKind::Directory {
+            return Err(Errno::ENOTDIR);
+        }
+        // In a sticky directory, only the owner of the directory may run a transaction.
+        if directory.mode & libc::S_ISVTX != 0 {
+            self.check_owner_strictly(&directory)?;
+        }
+        self.check_access(&directory, WRITE | EXECUTE).await?;
+
+        let mount_points = mounts::mount_points_in(self.tid, self.mounted.device);
+        for at in steps.iter().flat_map(Step::locations) {
+            let file = match self.ask_for_change(ask::lookup(ino, at.name.clone())).await {
+                Err(Errno::ENOENT) => continue,
+                found => found?,
+            };
+            let is_forbidden = is_restricted(&directory, &file, self.credentials.uid)
+                && !rights::may_override_sticky(self.tid, self.credentials, &file)
+                && !rights::is_unknown_root(self.tid, self.credentials);
+            if is_forbidden {
+                return Err(Errno::EPERM);
+            }
+            // A mount point cannot be removed or renamed. So fail if a mount point has this name, unless that mount
+            // point is certainly in another directory.
+            let name = OsStr::from_bytes(at.name.as_bytes());
+            for point in mount_points.iter().filter(|point| point.ends_with(name)) {
+                if !self.is_elsewhere(point, ino).await {
+                    return Err(Errno::EBUSY);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the parent of this mount point is certainly not `directory`. An absolute `path` begins at the root of
+    /// this mount. A relative one is only the name of a mount point whose directory is unknown.
+    async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
+        let Some(parent) = path.parent().filter(|_| path.is_absolute()) else { return false };
+        let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
+        parts.push(parent.as_os_str().as_bytes());
+        let parent_in_tree = parts.join(&b'/');
+        self.ask_for_change(ask::resolve(&parent_in_tree)).await.is_ok_and(|found| found.ino != directory)
+    }
+}
+
+/// Whether the sticky bit of the directory prevents an unprivileged user from removing this file.
+fn is_restricted(directory: &Attributes, file: &Attributes, uid: u32) -> bool {
+    directory.mode & libc::S_ISVTX != 0 && ![directory.uid, file.uid].contains(&uid)
+}
