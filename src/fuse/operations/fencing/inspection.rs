@@ -1,0 +1,32 @@
+//! Finds out from `/proc` whether a process relies on a lost lock. Reading `/proc` can block, so it runs on another
+//! thread, and has a deadline.
+
+use crate::callers::lineage::Lineage;
+use crate::fencing::holders::LocalHolder;
+use crate::mounted::Mounted;
+use crate::operations::call::Call;
+use keelfs_fs::{Ino, SessionId};
+use std::time::Instant;
+
+impl Call {
+    /// Run something that reads `/proc` on a thread that may block. `None`: it has not ended in time.
+    pub(super) async fn read_proc<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        look: impl FnOnce(&Mounted) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mounted = self.mounted.clone();
+        let looking = self.mounted.runtime.spawn_blocking(move || look(&mounted));
+        tokio::time::timeout_at(deadline.into(), looking).await.ok()?.ok()
+    }
+}
+
+impl Mounted {
+    /// The file of a lost lock on which this process relies: it is among the `lost` holders, or has inherited the lock
+    /// from one of them. `live`: the current session. Blocks while it reads `/proc`.
+    pub(super) fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
+        let has_inherited = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
+        let found = lost.iter().find(|holder| holder.includes(process) || has_inherited(holder));
+        found.map(|holder| holder.ino)
+    }
+}

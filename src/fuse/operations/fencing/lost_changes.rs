@@ -1,0 +1,50 @@
+//! The checks and records for programs that have [lost changes](crate::fencing::losses).
+//!
+//! With write-behind, a `write` returns while its change is still queued. If the session ends then, the change is lost,
+//! and the program's later changes must fail. The proxy checks most of them. This file has the remaining cases.
+
+use super::failure::FENCED;
+use crate::files::alias::is_alias;
+use crate::operations::call::Call;
+use fuser::Errno;
+use keelfs_fs::{Harm, Ino, SessionId};
+use keelfs_proxy::{Failure, Programs};
+
+/// The session that is recorded for a file that was opened while the mount had none.
+const NO_SESSION: SessionId = SessionId(0);
+
+impl Call {
+    /// Fails if an earlier mount at this path used write-behind, and has lost changes of the caller. If this mount uses
+    /// write-behind too, nothing is checked here, because its proxy checks the losses of both mounts.
+    pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
+        if self.mounted.writes_behind() {
+            return Ok(());
+        }
+        let has_lost_changes = losses.has_lost(self.tid).await;
+        if has_lost_changes { Err(FENCED) } else { Ok(()) }
+    }
+
+    /// Fails if the caller is a worker thread of the kernel, as for a loop device, and write-behind has lost changes of
+    /// this file since the handle was opened. A worker belongs to no program, so it is fenced by its handle.
+    pub(in crate::operations) async fn check_kernel_worker(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
+        let opened = || self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.at);
+        let is_fenced = losses.fails_worker(self.tid, ino, opened).await;
+        if is_fenced { Err(Errno::EIO) } else { Ok(()) }
+    }
+
+    /// A call through this handle has failed with `errno`. If the cluster has deleted the open file, record that the
+    /// caller has lost changes: whatever it has written to the file is gone. An open file without a name is kept only
+    /// by the session in which it was opened, so the cluster deletes such a file when that session ends.
+    pub(in crate::operations) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
+        // A deleted inode causes `ESTALE`. But an alias is a file in a snapshot, where the caller had no changes.
+        if errno != Errno::ESTALE || is_alias(ino) {
+            return;
+        }
+        let Some(opening) = self.mounted.fencing.open_files().opening(ino, handle) else { return };
+        if opening.session != NO_SESSION && opening.session != self.proxy().live_session() {
+            self.note_harm(Harm::LostChanges);
+        }
+    }
+}

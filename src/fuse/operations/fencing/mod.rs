@@ -1,0 +1,28 @@
+//! Refuses the changes of a program that has lost a lock.
+//!
+//! A lock ends with the mount's session, but its holder keeps running. For example, a program locks `db.lock`, and a
+//! partition ends the session. Another machine takes the lock. When the network is back, the mount opens a new session,
+//! and the program's next write to `db` must fail.
+//!
+//! A [*holder*](crate::fencing::holders) is a process that relies on a lock of this mount. When the session of that
+//! lock ends, the lock is *lost*. A *handle* is an open file. What the mount refuses after a loss is *fenced*:
+//!
+//! | fenced | until | checked in |
+//! |---|---|---|
+//! | the changes of a holder of a lost lock | it has unlocked or closed the locked file | [`changes`] |
+//! | the handles that this holder had open, unless they get a new lock | these handles are closed | [`changes`] |
+//! | the pages of a file that this holder [has mapped](crate::fencing::open_files), and new locks on that file | it has unmapped and closed that file | [`pages`] |
+//! | the pages of a command that `keelfs lock` kills | the command has ended | [`pages`] |
+//!
+//! Both modules ask [`inspection`] whether a process relies on a lost lock. [`release`] removes the records of a closed
+//! handle. [`lost_changes`] deals with a second kind of loss: of changes, not of locks.
+
+mod changes;
+mod failure;
+mod inspection;
+mod lost_changes;
+mod pages;
+mod release;
+
+pub(super) use changes::OpenHandle;
+pub(super) use pages::PagesError;

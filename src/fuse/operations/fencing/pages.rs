@@ -1,0 +1,108 @@
+//! Refuses to write back mapped memory that may contain stores of a process that has lost a lock.
+//!
+//! The *pages* of a file are its mapped memory. The kernel writes them back some time after a store, without naming a
+//! process. So the mount records the *mappers* of each file: the processes that may store in its pages. The pages are
+//! fenced in two cases:
+//!
+//! * A mapper relies on a lock that was lost with the mount's session.
+//! * A mapper runs under `keelfs lock`, which has lost its lock. That process, the mapper's *guard*, has a session of
+//!   its own, which may end while the mount's session lives on. The guard then kills its command, and a mount sends no
+//!   change for a killed caller. But the kernel still writes back the command's pages.
+//!
+//! The second case does not apply to a file that this mount has [*claimed*](crate::locks::claims): locked against all
+//! other mounts. That is the mapped index file that the programs of a database such as SQLite share. Its pages cannot
+//! harm another mount, and the other programs of this mount need them.
+
+use super::failure::FENCED;
+use crate::callers::lineage::Lineage;
+use crate::fencing::open_files::Mapper;
+use crate::mounted::Mounted;
+use crate::operations::call::Call;
+use bytes::Bytes;
+use keelfs_fs::{Command, Ino, Refusal, Reply, SessionId};
+use keelfs_proxy::{Caller, Failure};
+use std::time::{Duration, Instant};
+
+/// How long the mount may read `/proc` to identify the mappers of a file. Reading about a process blocks while that
+/// process is in `execve`, and `execve` in turn waits until the pages of the process are written back. Only this limit
+/// ends such a mutual wait, so it is shorter than the limit for other callers,
+/// [`IDENTIFY_TIME`](crate::fencing::losses::IDENTIFY_TIME).
+const INSPECTION_TIME: Duration = Duration::from_secs(2);
+
+/// Why one try to write pages back has failed.
+pub(in crate::operations) enum PagesError {
+    /// The pages were not fenced, but the session ended before the cluster got them. Their mappers may have lost a lock
+    /// with that session, so the next try must check the pages again.
+    CheckOutdated,
+    Failed(Failure),
+}
+
+impl From<Failure> for PagesError {
+    fn from(failure: Failure) -> PagesError {
+        PagesError::Failed(failure)
+    }
+}
+
+impl Call {
+    /// Record the new mappers of this file, with their ancestors from `/proc`. The kernel does not report `mmap`, so
+    /// this is called when pages of the file are used. A process counts as a mapper if it has opened the file for
+    /// reading and writing. So does `reader`, if there is one: the thread that now reads pages through such a handle.
+    pub(in crate::operations) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
+        for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
+            let add = move |mounted: &Mounted| {
+                mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
+            };
+            // After a timeout, the reading goes on in the background, and adds the mapper later.
+            self.read_proc(Instant::now() + INSPECTION_TIME, add).await;
+        }
+    }
+
+    /// Submit pages of a file, unless they may contain stores of a process that has lost a lock.
+    pub(in crate::operations) async fn submit_pages(
+        &self,
+        ino: Ino,
+        command: Command,
+        pages: Bytes,
+        deadline: Instant,
+    ) -> Result<Reply, PagesError> {
+        let session = self.proxy().session(deadline).await?;
+        self.check_pages(ino, session).await?;
+
+        let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
+        let mappers = self.mounted.fencing.open_files().mappers(ino);
+        let has_lost_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
+
+        // The proxy calls `has_lost_guard` before it sends the pages, and stops sending them once that is true.
+        let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
+        match Caller::until(has_lost_guard.clone(), submitted).await {
+            Err(_) if has_lost_guard() => Err(FENCED.into()),
+            Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::CheckOutdated),
+            outcome => Ok(outcome?),
+        }
+    }
+
+    /// Fails if a process that has mapped this file has lost a lock of an earlier session.
+    pub(in crate::operations) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
+        let open_files = self.mounted.fencing.open_files();
+        let lost = self.mounted.fencing.lost_holders(session);
+        // Mark the files that these holders have mapped, and then see whether this file is marked.
+        for holder in &lost {
+            open_files.fence_pages(holder);
+        }
+        if open_files.has_fenced_pages(ino) {
+            return Err(FENCED);
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+
+        // A mapper may also have inherited a lost lock, which only `/proc` shows.
+        let mappers = open_files.mappers(ino);
+        let relies_on_lost_lock = move |mounted: &Mounted| {
+            mappers.iter().any(|mapper| mounted.lost_lock_of(mapper, &lost, session).is_some())
+        };
+        // If that takes too long, the pages count as fenced.
+        let is_fenced = self.read_proc(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await.unwrap_or(true);
+        if is_fenced { Err(FENCED) } else { Ok(()) }
+    }
+}
