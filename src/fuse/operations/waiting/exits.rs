@@ -1,0 +1,63 @@
+//! Lets a process end during an outage.
+//!
+//! An exit closes the files of the process, and waits until their locks are released and their mapped pages are written
+//! back. Both need the majority, and no signal ends these waits. So without this file, a program that is killed during
+//! an outage would stay until the majority is back.
+
+use crate::operations::call::Call;
+use crate::outage::Outage;
+use fuser::Errno;
+use keelfs_base::proc;
+use keelfs_fs::Ino;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often a request checks whether the processes that wait for it are exiting.
+const EXIT_POLL: Duration = Duration::from_millis(500);
+
+impl Call {
+    /// Wait until the locks that a close ends are `released`. An exiting caller does not wait through an outage, and
+    /// the release continues in the background.
+    pub async fn await_release(&self, released: impl Future) -> Result<(), Errno> {
+        let current = async {
+            let released = tokio::time::timeout_at(self.deadline.into(), released).await;
+            released.map(drop).or(Err(Errno::ETIMEDOUT))
+        };
+        let give_up = async |outage: &Outage| {
+            poll_until(|| outage.is_on() && proc::is_exiting(self.tid)).await;
+            Some(())
+        };
+        self.or_in_outage(current, give_up).await
+    }
+
+    /// Wait until pages of this file are `written` back. During an outage, the mount gives up the pages of an
+    /// [abandoned index](Call::is_abandoned_index).
+    pub(in crate::operations) async fn await_pages(
+        &self,
+        ino: Ino,
+        written: impl Future<Output = Result<(), Errno>>,
+    ) -> Result<(), Errno> {
+        let give_up = async |outage: &Outage| {
+            poll_until(|| outage.is_on() && self.is_abandoned_index(ino)).await;
+            Some(())
+        };
+        self.or_in_outage(written, give_up).await
+    }
+
+    /// Whether the file is the shared index of an SQLite or LMDB database, which this mount has
+    /// [claimed](crate::locks::claims) for itself, and all threads of all processes that have locked it are exiting.
+    /// No data is lost with the pages of that file, because its next user builds the index anew.
+    fn is_abandoned_index(&self, ino: Ino) -> bool {
+        let lockers = self.mounted.fencing.lockers(ino);
+        let is_claimed = self.mounted.locks.claim_session(ino).is_some();
+        // If no locker is known, nothing shows that the users of the pages are exiting.
+        is_claimed && !lockers.is_empty() && lockers.into_iter().all(proc::is_ending)
+    }
+}
+
+/// Wait until the condition holds. The outage may end meanwhile, so each condition in this file tests it again.
+async fn poll_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(EXIT_POLL).await;
+    }
+}

@@ -1,0 +1,21 @@
+//! The mount option `hard`: during an *outage*, when the majority is lost, calls wait until it is back.
+//!
+//! Two kinds of calls must not wait:
+//!
+//! * `df` must answer meanwhile, and so must `ls -l` of the directory above the mount. Both examine the mount point. So
+//!   during an outage, requests about the root of the mount, or of a bind mount of it, get the *last known* answers
+//!   instead of *current* ones ([`last_known`], [`xattrs`]). Those answers include permissions, which may have changed
+//!   since, so the mount checks the caller again later ([`unchecked`]).
+//! * A killed process must be able to end meanwhile, although its exit normally waits until its locks are released and
+//!   its mapped pages are written back ([`exits`]).
+//!
+//! [`substitute`] serves both: it races the normal work of a request against a substitute result.
+
+mod exits;
+mod last_known;
+mod substitute;
+mod unchecked;
+mod xattrs;
+
+pub use substitute::FOREVER;
+pub use unchecked::UNCHECKED;
