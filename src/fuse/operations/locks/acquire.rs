@@ -1,0 +1,102 @@
+//! Gets a lock, in as many attempts as that takes.
+//!
+//! Each attempt first waits for the [releases](super::release) on the inode. It then counts the request in the lock
+//! table, sends the command, and waits for the grant if the cluster has queued the request.
+//!
+//! A request that waits for its lock, such as `flock` without `LOCK_NB`, has no deadline. For example, if the majority
+//! is lost meanwhile, the mount makes new attempts until the lock is granted or the caller gets a signal.
+
+use super::attempt::Attempt;
+use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, QUERY_INTERVAL, SIGNAL_INTERVAL};
+use crate::abi::errno::{CallKind, of_failure};
+use crate::abi::waiting::Signal;
+use crate::locks::{Begin, Requester};
+use crate::operations::call::Call;
+use fuser::Errno;
+use keelfs_fs::{Harm, Refusal, Reply};
+use keelfs_proxy::Failure;
+use std::time::Instant;
+
+impl Call {
+    /// Make attempts to get a lock until one has a final outcome.
+    pub(super) async fn acquire(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
+        loop {
+            self.wait_for_releases(request, signal).await?;
+            match self.make_attempt(request, signal).await {
+                Ok(AttemptOutcome::Held) => return Ok(()),
+                Ok(AttemptOutcome::Interrupted) => return Err(Errno::EINTR),
+                Ok(AttemptOutcome::Retry) => {}
+                // The conflict may be with the lock of a file that was just closed.
+                Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
+                // A request that waits is normally queued, and not refused. Here the cluster has refused the claim that
+                // the request needs, because another mount has locked the file. Claims are not queued, so try again,
+                // after the longest pause that still notices a signal in time.
+                Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
+                    tokio::time::sleep(SIGNAL_INTERVAL).await;
+                }
+                // A wait for a lock has no deadline, so it outlasts these failures.
+                Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
+                Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
+            }
+            // A signal interrupts only a request that waits for its lock. Other requests end by their deadline.
+            if request.wait && signal.initialized() {
+                return Err(Errno::EINTR);
+            }
+            tokio::time::sleep(QUERY_INTERVAL).await;
+        }
+    }
+
+    /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the
+    /// deadline.
+    async fn wait_for_releases(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
+        loop {
+            let until = if request.wait { Instant::now() + SIGNAL_INTERVAL } else { self.deadline };
+            let released = self.mounted.locks.wait_for_releases(request.ino);
+            match tokio::time::timeout_at(until.into(), released).await {
+                Ok(()) => return Ok(()),
+                Err(_) if !request.wait => return Err(Errno::ETIMEDOUT),
+                Err(_) if signal.initialized() => return Err(Errno::EINTR),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// One attempt: count the request, send it, and wait for the grant if the cluster has queued it.
+    async fn make_attempt(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
+        let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
+        let session = self.proxy().session(deadline).await?;
+        // All mappings of a file on this mount share its pages. If a process with such a mapping has lost a lock, the
+        // mount refuses to write any of these pages back. A new holder's stores into them would be lost too, so refuse
+        // the lock.
+        self.check_pages(request.ino, session).await?;
+
+        let requester = Requester { owner: request.owner, handle: request.handle, session };
+        let cancels_before = self.mounted.locks.cancels();
+        match self.mounted.locks.begin(request.ino, requester) {
+            Begin::Counted => {}
+            Begin::Releasing => return Ok(AttemptOutcome::Retry),
+            // The kernel has reused the owner number of a closed file, whose locks must be released first.
+            Begin::Reused => {
+                self.mounted.release(request.ino, vec![request.owner]);
+                return Ok(AttemptOutcome::Retry);
+            }
+            // This handle held locks in a session that has ended.
+            Begin::Lapsed => {
+                self.note_harm(Harm::LostLock);
+                return Err(Failure::Refused(Refusal::SessionEnded));
+            }
+        }
+
+        let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
+        let mut attempt = Attempt::start(self, request, requester, deadline);
+        let outcome = match attempt.reply().await {
+            Ok(Reply::Waiting) => self.await_grant(request, session, cancels_before, signal).await,
+            Ok(_) => Ok(AttemptOutcome::Held),
+            // The next attempt finds out whether this handle held locks in that session.
+            Err(Failure::Refused(Refusal::SessionEnded)) => Ok(AttemptOutcome::Retry),
+            Err(failure) => Err(failure),
+        };
+        attempt.end(&outcome);
+        outcome
+    }
+}

@@ -1,0 +1,123 @@
+//! One attempt to get a lock, from its command until the lock table has its outcome.
+//!
+//! A caller may be killed while its command is in flight or queued, and the cluster may still grant the lock. The
+//! request is then *abandoned*: the mount cancels it in the background, and releases the lock that it may have got.
+
+use super::request::{AttemptOutcome, LockRequest};
+use crate::locks::Requester;
+use crate::mounted::Mounted;
+use crate::operations::call::Call;
+use futures_util::future::BoxFuture;
+use keelfs_fs::{LockMode, Reply};
+use keelfs_proxy::Failure;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// A lock command in flight. The command runs to its end even if the caller is killed and the request is dropped. The
+/// drop then releases the lock that the command got.
+pub(super) struct Attempt {
+    mounted: Arc<Mounted>,
+    request: LockRequest,
+    requester: Requester,
+    /// Sends the command. `None`: it has returned its reply.
+    task: Option<BoxFuture<'static, Result<Reply, Failure>>>,
+    /// The outcome is recorded in the lock table.
+    ended: bool,
+}
+
+impl Attempt {
+    pub(super) fn start(call: &Call, request: LockRequest, requester: Requester, deadline: Instant) -> Attempt {
+        let credentials = call.credentials;
+        let mounted = call.mounted.clone();
+        let task = Box::pin(async move {
+            if request.is_claimed {
+                mounted.claim(request.ino, requester.session, deadline).await?;
+                mounted.proxy.confirm_session(requester.session, deadline).await?;
+                return mounted.under_claim(requester.session, &request.command());
+            }
+            mounted.submit_lock(requester.session, credentials, request.command(), deadline).await
+        });
+        Attempt { mounted: call.mounted.clone(), request, requester, task: Some(task), ended: false }
+    }
+
+    /// Record the outcome in the lock table.
+    ///
+    /// If the outcome of a waiting request is unknown, nothing is recorded. The drop of this attempt then cancels the
+    /// request and releases its lock, before the next attempt begins.
+    pub(super) fn end(&mut self, outcome: &Result<AttemptOutcome, Failure>) {
+        let holds = match outcome {
+            Ok(AttemptOutcome::Held) => true,
+            Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => false,
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
+            Err(_) if self.request.wait => return,
+            // The cluster may have granted the lock. Count it as held, so that the close of the file releases it.
+            Err(_) => true,
+        };
+        self.ended = true;
+        self.mounted.locks.end(self.request.ino, self.requester, holds.then_some(self.request.range));
+        if holds {
+            self.mounted.fencing.add_holder(self.request.ino, self.requester, self.request.pid);
+        }
+        self.mounted.release_unused_claim(self.request.ino);
+    }
+
+    pub(super) async fn reply(&mut self) -> Result<Reply, Failure> {
+        let Some(task) = &mut self.task else { return Err(Failure::Unknown) };
+        let reply = task.await;
+        self.task = None;
+        reply
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if self.ended {
+            return;
+        }
+        let mounted = self.mounted.clone();
+        let task = self.task.take();
+        let request = self.request;
+        let requester = self.requester;
+        // New requests on the inode wait until this one is undone, as they wait for any release.
+        mounted.locks.release_started(request.ino);
+        mounted.locks.abandon(request.ino, requester);
+        let runtime = mounted.runtime.clone();
+        runtime.spawn(async move {
+            if let Some(task) = task {
+                // The command must end before it is cancelled. The reply to the cancel tells whether it got the lock.
+                let _ = task.await;
+            }
+            mounted.undo(request, requester).await;
+            mounted.release_unused_claim(request.ino);
+            mounted.locks.release_ended(request.ino);
+            mounted.fencing.remove_former_holders(request.ino);
+        });
+    }
+}
+
+impl Mounted {
+    /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
+    async fn undo(&self, request: LockRequest, requester: Requester) {
+        self.locks.count_cancel();
+        let submit = async |command| {
+            if request.is_claimed {
+                self.under_claim(requester.session, &command).ok()
+            } else {
+                self.submit_until_done(command).await
+            }
+        };
+        let cancelled = submit(request.cancel()).await;
+        let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
+        if is_held {
+            // If the owner has other locks or requests on the inode, this lock cannot be told apart from them. The
+            // table then ends the request itself, and counts the lock as held until the owner closes the file.
+            let must_release = self.locks.must_release(request.ino, requester, request.range);
+            if !must_release {
+                return;
+            }
+            let unlock = LockRequest { mode: LockMode::Unlock, wait: false, ..request };
+            submit(unlock.command()).await;
+        }
+        self.locks.abandoned_ended(request.ino, requester);
+    }
+}

@@ -1,0 +1,46 @@
+//! Keeps LMDB from trusting an [index](crate::locks::indexes) that another mount has set up.
+//!
+//! LMDB first tries an exclusive lock. If that fails, LMDB concludes that another process has set up the index, waits
+//! for a shared lock, and then trusts the index. But if that process runs on another mount, its stores into the mapped
+//! index may never have been written back. So if the exclusive lock has failed because of another mount, the wait for
+//! the shared lock must fail too.
+
+use super::request::LockRequest;
+use crate::abi::waiting::Signal;
+use crate::operations::call::Call;
+use fuser::Errno;
+use keelfs_fs::LockMode;
+use std::time::Instant;
+
+impl Call {
+    /// Get a lock on the first byte of a file whose name suggests LMDB's index.
+    pub(super) async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
+        let locks = &self.mounted.locks;
+        let ino = request.ino;
+        let had_conflict = locks.indexes().take_lmdb_conflict(ino, request.handle);
+        match (request.mode, request.wait) {
+            (LockMode::Exclusive, false) => {
+                // LMDB begins with this request, so from now on the file counts as an index and needs a claim.
+                locks.indexes().recognize(ino);
+                let acquired = self.acquire(request, signal).await;
+                // A program of this mount that held the lock would hold it under the mount's claim. So a failure
+                // without a claim counts as a conflict with another mount.
+                if acquired.is_err() && locks.claim_session(ino).is_none() {
+                    // LMDB's wait for the shared lock follows at once. The record expires in case no such wait comes.
+                    let until = Instant::now() + self.mounted.options.timeout;
+                    locks.indexes().note_lmdb_conflict(ino, request.handle, until);
+                }
+                acquired
+            }
+            (LockMode::Shared, true) if had_conflict => {
+                let message = format!(
+                    "process {} cannot open an LMDB database, because another mount has it open; close it there first",
+                    self.tid
+                );
+                self.mounted.warnings.warn("lmdb", message);
+                Err(Errno::EAGAIN)
+            }
+            _ => self.acquire(request, signal).await,
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Locks: `flock`, `fcntl` and open file description locks.
+//!
+//! The cluster keeps the locks, so they hold on all mounts. For example, `flock(fd, LOCK_EX)` becomes the command
+//! `Lock`. If another owner holds the lock, the cluster queues the request, and the mount waits until a query shows the
+//! grant.
+//!
+//! The kernel identifies the holder of a lock by a number, the *owner*, and an open file by another number, its
+//! *handle*. The mount's [*lock table*](crate::locks) records which owner took locks through which handle.
+//!
+//! A lock request is *counted* in that table from before it is sent until its outcome is known. So if the table has
+//! neither a lock nor a request on an inode, the mount holds no lock there, and a close needs no log entry. Nor does an
+//! unlock by an owner without locks, which some libraries send after each refused try.
+//!
+//! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
+//! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`calls`] | where the kernel's requests enter: test, lock and unlock |
+//! | [`acquire`] | the attempts to get a lock, until one has a final outcome |
+//! | [`attempt`] | one attempt in flight, and how it is undone if the caller is killed |
+//! | [`submit`] | sending the command of an attempt |
+//! | [`queued`] | the wait for the grant, and its end by a signal |
+//! | [`release`] | ending the locks of a closed file |
+//! | [`claims`], [`lmdb`] | the index files of SQLite and LMDB, whose locks the mount keeps itself |
+
+mod acquire;
+mod attempt;
+mod calls;
+mod claims;
+mod lmdb;
+mod queued;
+mod release;
+mod request;
+mod submit;
+
+pub use request::LockRequest;
