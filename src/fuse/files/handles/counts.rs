@@ -1,0 +1,128 @@
+//! Keeps the counts of an inode's opens and lookups, and tells the proxy when the inode's use begins and ends.
+
+use super::records::{Handles, References};
+use keelfs_fs::Ino;
+use std::sync::atomic::Ordering;
+
+impl Handles {
+    /// Change the references to an inode, and tell the other parts of the mount what follows from that.
+    ///
+    /// Returns `false` if the change would begin to use an orphan that the session has already reported as unused. Then
+    /// nothing has changed.
+    pub(super) fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> bool {
+        let mut all = self.references.lock();
+        let before = all.get(&ino).copied().unwrap_or_default();
+        let mut refs = before;
+        change(&mut refs);
+
+        // Tell the proxy if the use begins or ends. Lookups count as a use only if the kernel will forget the inode
+        // once it is unused.
+        let is_used_by_lookup = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
+        refs.is_counted = refs.opens > 0 || is_used_by_lookup;
+        if refs.is_counted && !before.is_counted {
+            let may_use = self.proxy.opened(ino);
+            if !may_use {
+                return false;
+            }
+        } else if before.is_counted && !refs.is_counted {
+            self.proxy.closed(ino);
+        }
+
+        if before.opens > 0 && refs.opens == 0 {
+            // `references` is still locked, so the overlay hears of this close before the file can be opened again.
+            self.overlay.closed(ino);
+        }
+
+        // Store the references, or drop all records of an inode that the kernel no longer knows.
+        if refs.opens > 0 || refs.lookups > 0 {
+            let is_new = all.insert(ino, refs).is_none();
+            // `crowded` wakes the thread that asks the kernel to forget inodes, which an older kernel cannot do.
+            if is_new && all.len() > self.known_max && self.forgets_on_request() {
+                self.crowded.notify_one();
+            }
+        } else {
+            all.remove(&ino);
+            self.take_names(ino);
+            self.inodes.forget(ino);
+        }
+        true
+    }
+
+    /// Count a close.
+    pub fn close(&self, ino: Ino) {
+        self.change(ino, |refs| refs.opens = refs.opens.saturating_sub(1));
+    }
+
+    /// The kernel has sent `forget` for this many of the inode's lookups.
+    pub fn forget(&self, ino: Ino, lookups: u64) {
+        self.change(ino, |refs| refs.lookups = refs.lookups.saturating_sub(lookups));
+    }
+
+    /// The last name of this inode is about to be removed through this mount.
+    pub fn note_removal(&self, ino: Ino) {
+        self.change(ino, |refs| refs.is_removed_here = true);
+    }
+
+    /// The mount has ended. Release all inodes that the kernel did not release or forget.
+    pub fn close_all(&self) {
+        let all = std::mem::take(&mut *self.references.lock());
+        for (ino, refs) in all {
+            if refs.is_counted {
+                self.proxy.closed(ino);
+            }
+        }
+    }
+
+    /// Record that the kernel forgets unused inodes on request. Must be called before the first lookup.
+    pub fn set_forgets_on_request(&self) {
+        self.forgets_on_request.store(true, Ordering::Relaxed);
+    }
+
+    fn forgets_on_request(&self) -> bool {
+        self.forgets_on_request.load(Ordering::Relaxed)
+    }
+
+    /// Wait until the kernel knows too many inodes.
+    pub async fn wait_for_excess(&self) {
+        self.crowded.notified().await;
+    }
+
+    /// How many more inodes the kernel knows than it should.
+    pub fn excess_inodes(&self) -> usize {
+        self.references.lock().len().saturating_sub(self.known_max)
+    }
+
+    pub fn is_open(&self, ino: Ino) -> bool {
+        self.references.lock().get(&ino).is_some_and(|refs| refs.opens > 0)
+    }
+
+    /// Whether the kernel knows the inode. If not, no program on this mount watches the inode with inotify, because the
+    /// kernel never forgets a watched inode.
+    pub fn is_known(&self, ino: Ino) -> bool {
+        self.references.lock().contains_key(&ino)
+    }
+
+    /// The inodes that the kernel knows.
+    pub fn known(&self) -> Vec<Ino> {
+        self.references.lock().keys().copied().collect()
+    }
+
+    pub fn is_removed_here(&self, ino: Ino) -> bool {
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_removed_here)
+    }
+
+    /// Whether the proxy counts the inode as in use.
+    pub fn is_in_use(&self, ino: Ino) -> bool {
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
+    }
+
+    /// Those of the inodes that the kernel knows and no process has open.
+    pub fn not_open(&self, inodes: Vec<Ino>) -> Vec<Ino> {
+        let all = self.references.lock();
+        inodes.into_iter().filter(|ino| all.get(ino).is_some_and(|refs| refs.opens == 0)).collect()
+    }
+
+    pub fn open_inodes(&self) -> Vec<Ino> {
+        self.references.lock().iter().filter(|(_, refs)| refs.opens > 0).map(|(ino, _)| *ino).collect()
+    }
+}

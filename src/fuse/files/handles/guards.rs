@@ -1,0 +1,99 @@
+//! Counts an open or a lookup before the kernel gets the reply.
+//!
+//! The request may still fail after the count. So each count returns a guard. If the guard is dropped before the reply,
+//! it takes the count back.
+
+use super::records::Handles;
+use crate::files::alias::{Alias, is_alias};
+use fuser::FileHandle;
+use keelfs_fs::Ino;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl Handles {
+    /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
+    /// lost its names, and this session has already reported that it does not use it.
+    pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
+        let may_use = self.change(ino, |refs| refs.opens += 1);
+        may_use.then(|| OpenGuard { handles: Some(self.clone()), ino })
+    }
+
+    /// As [`Handles::open`], for a file that was created without a name.
+    pub fn open_nameless(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
+        let open = self.open(ino)?;
+        self.change(ino, |refs| refs.is_nameless = true);
+        Some(open)
+    }
+
+    /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
+    /// was sent. `None` as in [`Handles::open`].
+    pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
+        let may_use = self.change(ino, |refs| refs.lookups += 1);
+        may_use.then(|| LookupGuard { handles: Some(self.clone()), ino })
+    }
+
+    /// As [`Handles::count_lookup`], for an inode in `.snapshots`. `None`: the kernel knows another inode by the same
+    /// number, which is a hash.
+    pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
+        let lookup = self.count_lookup(alias.number())?;
+        // The first lookup records what the number stands for. Later ones must mean the same.
+        let known = *self.references.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
+        (known == alias).then_some(lookup)
+    }
+
+    /// What a number in `.snapshots` stands for. `None`: this is an inode of the live tree.
+    pub fn alias(&self, number: Ino) -> Option<Alias> {
+        if !is_alias(number) {
+            return None;
+        }
+        self.references.lock().get(&number)?.alias
+    }
+}
+
+/// A counted open that has not been returned to the kernel yet.
+pub struct OpenGuard {
+    /// `None` once the open has become a handle, so that the drop does nothing.
+    handles: Option<Arc<Handles>>,
+    ino: Ino,
+}
+
+impl OpenGuard {
+    /// The handle for the reply. From here on the kernel is responsible for the release.
+    pub fn into_handle(mut self) -> FileHandle {
+        match self.handles.take() {
+            Some(handles) => FileHandle(handles.next.fetch_add(1, Ordering::Relaxed)),
+            // Not reached: only this method and the drop take `handles`.
+            None => FileHandle(0),
+        }
+    }
+}
+
+impl Drop for OpenGuard {
+    fn drop(&mut self) {
+        if let Some(handles) = self.handles.take() {
+            handles.close(self.ino);
+        }
+    }
+}
+
+/// A counted lookup whose reply has not been sent yet.
+pub struct LookupGuard {
+    /// `None` once the reply is sent, so that the drop does nothing.
+    handles: Option<Arc<Handles>>,
+    ino: Ino,
+}
+
+impl LookupGuard {
+    /// The reply is about to be sent. From here on the kernel is responsible for the `forget`.
+    pub fn sent(mut self) {
+        self.handles = None;
+    }
+}
+
+impl Drop for LookupGuard {
+    fn drop(&mut self) {
+        if let Some(handles) = self.handles.take() {
+            handles.forget(self.ino, 1);
+        }
+    }
+}
