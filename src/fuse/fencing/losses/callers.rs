@@ -1,0 +1,50 @@
+//! Finds the program of a calling thread in `/proc`, and remembers it for the thread's next changes.
+
+use super::records::{CallerKey, KnownProgram, Losses};
+use crate::callers::program::Program;
+use keelfs_base::proc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Reading a thread's program from `/proc` takes longer than queueing a change. So the result is reused for this time.
+const FRESH_TIME: Duration = Duration::from_secs(1);
+/// How long a thread's program stays in memory. `has_lost` reads the program before a change. `note_queued` needs it
+/// again when the change enters the queue, perhaps long after [`FRESH_TIME`], and cannot wait for `/proc`.
+const KEPT_TIME: Duration = Duration::from_secs(30);
+/// The time limit for reading `/proc`. A read blocks while the process concerned is in `execve`, and that `execve` may
+/// wait for the very request that reads. Only the limit ends such a deadlock.
+pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
+
+impl Losses {
+    /// The program of this thread, if it is remembered. It may be under both kinds of key; the newer reading counts.
+    pub(super) fn known_program(&self, thread: u32) -> Option<KnownProgram> {
+        let sid = proc::sid_of(thread);
+        let programs = self.programs.lock();
+        let of_sid = programs.get(&CallerKey { sid, thread: None });
+        let of_thread = programs.get(&CallerKey { sid, thread: Some(thread) });
+        [of_sid, of_thread].into_iter().flatten().max_by_key(|known| known.read_at).cloned()
+    }
+
+    /// The program of this thread. If `/proc` takes too long, the caller counts as unidentified.
+    pub(super) async fn program_of(&self, thread: u32) -> Arc<Program> {
+        if let Some(known) = self.known_program(thread)
+            && known.read_at.elapsed() < FRESH_TIME
+        {
+            return known.program;
+        }
+
+        let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
+        let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
+        // A thread's program is found through the *leader* of its SID, the process that has called `setsid`. So while
+        // the leader runs, the result holds for all threads with the SID. Once the leader has ended, the program is
+        // found through the thread's own ancestors, so the result holds only for this thread.
+        let key = match program.sid_with_leader() {
+            Some(sid) => CallerKey { sid, thread: None },
+            None => CallerKey { sid: proc::sid_of(thread), thread: Some(thread) },
+        };
+        let program = Arc::new(program);
+        let now = Instant::now();
+        self.programs.lock().insert(key, KnownProgram { program: program.clone(), read_at: now }, now + KEPT_TIME);
+        program
+    }
+}

@@ -1,0 +1,53 @@
+//! Lists the running processes of the programs that have lost changes, so that somebody can restart them.
+
+use super::records::Losses;
+use crate::callers::process::Process;
+use crate::callers::program::Program;
+use crate::fencing::loss_record::Loss;
+use keelfs_base::proc;
+
+impl Losses {
+    /// The running processes that stand for the programs with lost changes, as [`running_writers`] chooses them. A
+    /// process may be listed several times. This reads `/proc`, and so may block.
+    pub fn hit_processes(&self) -> Vec<Process> {
+        self.import_earlier_markers();
+        let losses: Vec<Loss> =
+            self.record.lock().losses.iter().filter(|loss| !loss.have_writers_ended).cloned().collect();
+        let mut hit = Vec::new();
+        for loss in losses {
+            let writers = running_writers(&loss);
+            if writers.is_empty() {
+                self.note_writers_ended(&loss);
+            }
+            hit.extend(writers);
+        }
+        hit
+    }
+
+    /// Mark a loss in the record, so that its writers are not searched for again. `loss` is a copy of that loss.
+    fn note_writers_ended(&self, loss: &Loss) {
+        for known in &mut self.record.lock().losses {
+            if known.at == loss.at && known.writers == loss.writers {
+                known.have_writers_ended = true;
+            }
+        }
+    }
+}
+
+/// For each running process of the loss's writers, the process with which its program began. If that first process has
+/// exited, the running process stands in for it. This reads `/proc`, and so may block.
+fn running_writers(loss: &Loss) -> Vec<Process> {
+    // `sid_of` returns 0 if it cannot find out the SID, so 0 identifies no writer.
+    let is_writer_sid = |sid| sid != 0 && loss.writers.sids.contains(&sid);
+    let members = proc::processes().filter(|pid| is_writer_sid(proc::sid_of(*pid))).filter_map(Process::read);
+    let mut writers = Vec::new();
+    for member in members.filter(|member| !member.is_zombie) {
+        let program = Program::of_thread(member.pid);
+        if let Some(first) = program.first_process()
+            && loss.may_have_hit(&program)
+        {
+            writers.push(if first.is_zombie { member } else { first.clone() });
+        }
+    }
+    writers
+}

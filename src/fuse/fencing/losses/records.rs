@@ -1,0 +1,58 @@
+//! What a mount records about its writers, its losses and its callers.
+
+use crate::callers::program::Program;
+use crate::fencing::loss_record::LossRecord;
+use crate::fencing::queue_marker::{ForeignMarker, QueueMarker};
+use crate::fencing::refused::RefusedProcesses;
+use crate::kernel_cache::expiring::Expiring;
+use crate::kernel_cache::inodes::KernelInodes;
+use keelfs_base::telemetry::repeated::Repeated;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// The key under which a program is remembered: either all threads with one SID, or a single thread.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct CallerKey {
+    pub(super) sid: u32,
+    /// `None`: the program is the same for all threads with that SID.
+    pub(super) thread: Option<u32>,
+}
+
+#[derive(Clone)]
+pub(super) struct KnownProgram {
+    pub(super) program: Arc<Program>,
+    pub(super) read_at: Instant,
+}
+
+/// Records who has queued changes and who has lost some, and decides whose changes and syncs fail.
+pub struct Losses {
+    pub(super) record: Mutex<LossRecord>,
+    pub(super) marker: QueueMarker,
+    /// The markers of the earlier mounts that were still running at the last check.
+    pub(super) earlier: Mutex<Vec<ForeignMarker>>,
+    /// The programs of recent callers.
+    pub(super) programs: Mutex<Expiring<CallerKey, KnownProgram>>,
+    pub(super) queued: Mutex<QueuedWriters>,
+    /// What the mount knows of the inodes in the kernel's cache.
+    pub(super) inodes: Arc<KernelInodes>,
+    /// The processes that have got an error, which the mount reports.
+    pub(super) refused: Arc<RefusedProcesses>,
+    pub(super) warnings: Repeated,
+}
+
+/// The programs with changes in the queue.
+#[derive(Default)]
+pub(super) struct QueuedWriters {
+    /// How many changes were ever queued.
+    pub(super) changes: usize,
+    /// By the caller's SID. `None`: the caller cannot be identified.
+    pub(super) writers: HashMap<Option<u32>, QueuedWriter>,
+}
+
+pub(super) struct QueuedWriter {
+    pub(super) program: Arc<Program>,
+    /// The value of [`QueuedWriters::changes`] after the program's latest change.
+    pub(super) last_change: usize,
+}
