@@ -1,0 +1,65 @@
+//! Creates the context of a request that has arrived: who has sent it, and how long it may take.
+//!
+//! With the mount option `hard`, calls have no deadline, and so wait through an *outage*, during which the majority is
+//! lost.
+
+use super::shared::Adapter;
+use crate::abi::wire;
+use crate::operations::call::Call;
+use crate::operations::permissions::NOBODY;
+use crate::operations::waiting::FOREVER;
+use fuser::Request;
+use keelfs_base::proc;
+use keelfs_fs::Credentials;
+use std::time::{Duration, Instant};
+
+/// How long a call of the service manager (systemd or init) waits during an outage. A `stat` of the mount point still
+/// succeeds within this time, because after three seconds the mount answers it with the last known attributes.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
+
+impl Adapter {
+    /// Record that a request has arrived, and create its context: the caller and the deadline.
+    pub(super) fn call(&self, request: &Request) -> Call {
+        self.settle_last_reply(request);
+        let arrived = Instant::now();
+        Call {
+            mounted: self.mounted.clone(),
+            credentials: credentials(request),
+            tid: request.pid(),
+            arrived,
+            deadline: arrived + self.timeout(request.pid()),
+        }
+    }
+
+    /// The kernel does not report what has become of a reply. The mount infers that from the thread's next request.
+    fn settle_last_reply(&self, request: &Request) {
+        // If the last reply has shown a directory in a new parent, the kernel has tried to move the directory in its
+        // cache. The move has succeeded if this request is about that directory (`wire::node` is its FUSE node id).
+        self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
+
+        // If the last reply has let the kernel cache a name, the cache time began when the thread processed that reply.
+        // A new request proves that this has happened. An asynchronous request, such as a read, proves nothing: the
+        // thread may have sent it earlier, and have continued without waiting for it.
+        if let Some(names) = self.mounted.kernel.names()
+            && !wire::may_be_asynchronous(request)
+        {
+            names.note_request(request.pid());
+        }
+    }
+
+    /// How long a call of this thread waits for the cluster. With the option `hard`, there is no limit. The service
+    /// manager is an exception: it must remain able to start the node, and to shut down.
+    fn timeout(&self, tid: u32) -> Duration {
+        // Only a mount with `hard` keeps track of outages.
+        let Some(outage) = &self.mounted.outage else { return self.mounted.options.timeout };
+        if !proc::is_service_manager(tid) {
+            return FOREVER;
+        }
+        if outage.is_on() { MANAGER_TIMEOUT } else { self.mounted.options.timeout }
+    }
+}
+
+/// The caller's ids. They are missing only on mounts with mapped ids, which are not supported.
+fn credentials(request: &Request) -> Credentials {
+    Credentials { uid: request.uid().unwrap_or(NOBODY), gid: request.gid().unwrap_or(NOBODY) }
+}

@@ -1,0 +1,175 @@
+//! Runs the work of a request in a task, and replies with its result.
+//!
+//! Most handlers call [`Adapter::run`]. The other public methods are its variants, for the requests that need another
+//! check, limit or deadline.
+
+use super::admission::{LISTING_BYTES, NO_DATA};
+use super::shared::Adapter;
+use crate::abi::start::start;
+use crate::abi::waiting::{self, Signal};
+use crate::activity::Begun;
+use crate::callers::signals;
+use crate::operations::call::Call;
+use crate::operations::locks::LockRequest;
+use crate::operations::waiting::FOREVER;
+use crate::replay::answers::Replayed;
+use crate::respond::Respond;
+use fuser::{Errno, INodeNo, ReplyDirectory, ReplyEmpty, Request};
+use keelfs_base::limits::FUSE_LOCK_WAITS_MAX;
+use keelfs_proxy::Caller;
+use std::sync::Arc;
+use std::time::Instant;
+
+impl Adapter {
+    /// Run `work` in a task, and reply with its result. `data_bytes`: the size of the request's data, which counts for
+    /// the limit of requests in flight. A request of the replay process is refused.
+    pub fn run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        if self.is_replay(request) {
+            return reply.respond(Err(Errno::EPERM), &self.mounted);
+        }
+        self.run_any(request, data_bytes, reply, work);
+    }
+
+    /// As [`Adapter::run`], for a request that a read-only mount refuses.
+    pub fn run_change<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        if self.is_read_only() {
+            return reply.respond(Err(Errno::EROFS), &self.mounted);
+        }
+        self.run(request, data_bytes, reply, work);
+    }
+
+    /// As [`Adapter::run`], for the requests that the replay process may make.
+    pub fn run_replayed<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Replayed) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        self.run_any(request, NO_DATA, reply, |call| work(Replayed::new(call)));
+    }
+
+    /// The part of [`Adapter::run`] that is the same for every caller, including the replay process.
+    fn run_any<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        let call = self.call(request);
+        let permit = match self.admit(&call, data_bytes) {
+            Ok(permit) => permit,
+            Err(errno) => return reply.respond(Err(errno), &self.mounted),
+        };
+
+        let tid = call.tid;
+        let deadline = call.deadline;
+        let mounted = self.mounted.clone();
+        let begun = Begun::new(request, call.arrived);
+        let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
+        // If the reply lets the kernel cache a name, the mount's record of that name can expire only after the reply
+        // was sent. Dropping this guard records the sending, even after a panic.
+        let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
+        // `waits_for` tells the proxy for which caller the work runs. The work is boxed, because each future that wraps
+        // it would otherwise hold a copy.
+        let work = caller.waits_for(Box::pin(work(call)));
+        self.start(request, async move {
+            let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
+            mounted.activity.end(begun, &outcome);
+            reply.respond(outcome, &mounted);
+            drop(sending);
+            drop(permit);
+        });
+    }
+
+    /// Run a task on this event loop until it first has to wait, and leave the rest of it to the runtime. Then check
+    /// the memory of the process. If the kernel's next request is expected soon, the event loop may also poll for that
+    /// request instead of going to sleep.
+    fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
+        let is_answered = start(&self.mounted.runtime, Box::pin(task));
+        if let Some(memory_limit) = &self.memory_limit {
+            memory_limit.enforce(&self.mounted);
+        }
+        self.polling.after_request(request.pid(), is_answered);
+    }
+
+    /// As [`Adapter::run`], for dirty pages of a mapping that the kernel writes back. The program that has changed the
+    /// pages has continued and cannot retry, so there is no practical deadline. These requests do not count for the
+    /// limit of requests in flight; the kernel sends only a negotiated number of them at a time.
+    pub fn run_write_back<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        let work = work(Call { deadline: Instant::now() + FOREVER, ..self.call(request) });
+        let mounted = self.mounted.clone();
+        let begun = Begun::new(request, Instant::now());
+        self.mounted.runtime.spawn(async move {
+            let outcome = mounted.watch_for_outage(Box::pin(work)).await;
+            mounted.activity.end(begun, &outcome);
+            reply.respond(outcome, &mounted);
+        });
+    }
+
+    /// As [`Adapter::run`], for a listing, whose task fills the reply entry by entry. This does not test for the replay
+    /// process: a listing needs an open directory, and `opendir` is refused to that process.
+    pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut reply: ReplyDirectory) {
+        let call = self.call(request);
+        let permit = match self.admit(&call, LISTING_BYTES) {
+            Ok(permit) => permit,
+            Err(errno) => return reply.error(errno),
+        };
+        let begun = Begun::new(request, call.arrived);
+        self.start(request, async move {
+            let work = Box::pin(call.list(call.ino(directory), handle, offset, &mut reply));
+            let watched = call.mounted.watch_for_outage(work);
+            let outcome = waiting::bounded(call.tid, call.deadline, watched).await;
+            call.mounted.activity.end(begun, &outcome);
+            match outcome {
+                Ok(()) => reply.ok(),
+                Err(errno) => reply.error(errno),
+            }
+            drop(permit);
+        });
+    }
+
+    /// As [`Adapter::run`], for a request to lock or unlock.
+    pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
+        if !lock.wait {
+            // Nothing interrupts a request that does not wait, so its signal is never set.
+            return self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
+        }
+
+        // A wait for a lock may last long, so such waits have their own limit. If they counted as requests in flight,
+        // they could use up that limit, and block the unlock that would end them.
+        let id = request.request_id();
+        let signal = Arc::new(Signal::new());
+        let waits = self.lock_waits.clone();
+        {
+            let mut waits = waits.lock();
+            if waits.len() >= FUSE_LOCK_WAITS_MAX {
+                return reply.error(Errno::ENOLCK);
+            }
+            waits.insert(id, signal.clone());
+        }
+
+        let call = self.call(request);
+        let mounted = self.mounted.clone();
+        let begun = Begun::new(request, call.arrived);
+        self.mounted.runtime.spawn(async move {
+            let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
+            // After a signal, the work normally ends by itself, and is abandoned only if the caller was killed. The
+            // mount cannot see that for a caller in another pid namespace, and abandons the work of such a caller when
+            // the timeout has passed since the signal. Without a signal, the timeout has no effect.
+            let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
+            waits.lock().remove(&id);
+            mounted.activity.end(begun, &outcome);
+            reply.respond(outcome, &mounted);
+        });
+    }
+}
