@@ -1,0 +1,80 @@
+//! Decides for how long the kernel may cache the attributes in a reply.
+//!
+//! The kernel may silently discard the attributes in a reply, and keep older ones. The notification that ends the
+//! caching even causes that, for all replies in flight. So the kernel may cache only attributes that it certainly has
+//! already, so that a discarded reply loses nothing. That is certain in two cases:
+//!
+//! * The attributes are *settled*: the kernel has had all of them for a while.
+//! * They are *steady*: the kernel has the newest mode, owner, link count and size, though perhaps older times.
+
+use crate::kernel_cache::inode::Caller;
+use crate::mounted::Mounted;
+use crate::operations::contents::Reported;
+use crate::operations::xattrs::lists_acl;
+use keelfs_fs::{Answer, Attributes, FileKind, Query};
+use std::time::Duration;
+
+/// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
+
+impl Mounted {
+    /// Decide for how long the kernel may cache the `reported` attributes, which answer `query`. Then call `send` with
+    /// that time, to send the reply.
+    pub(super) fn send_with_time(&self, query: &Query, reported: &Reported, send: impl FnOnce(Duration)) {
+        let Reported { attributes, caller } = reported;
+        let ino = attributes.ino;
+
+        // Attributes are neither settled nor steady for a directory that the kernel may still have to move to its new
+        // parent, or that it knows by several numbers (see `directory_nodes`).
+        let mut kernel_has_them = false;
+        if self.kernel.directory_nodes().has_one_stable_node(ino) {
+            // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before
+            // it asks for the attributes, but not before a lookup. So a lookup cannot make the attributes settle.
+            let drops_acls = !matches!(query, Query::Lookup { .. });
+            let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
+            kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
+        }
+
+        // An *alias* is the kernel's number for an inode in a snapshot, or for a directory `.snapshots`. Only the
+        // latter can change.
+        if let Some(alias) = self.files.handles().alias(ino) {
+            return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
+        }
+
+        // For two kinds of inodes, the kernel may not cache the attributes, so that it asks the mount before each use:
+        // * A locked file that is read from cached pages. Only that request lets a read fail once the lock is lost.
+        // * The mount's root, if it *follows* a path of the tree. The request makes the mount check whether another
+        //   directory has taken that path.
+        let is_locked_with_pages = || self.uses_page_cache(ino) && self.locks.is_locked(ino);
+        let may_cache = kernel_has_them && !is_locked_with_pages() && !self.root.is_followed(ino);
+
+        // The kernel may cache the attributes only while they are valid in the proxy's cache. `held` blocks
+        // invalidations until the reply is sent. Otherwise an invalidation could reach the kernel before the reply, and
+        // the kernel would then cache outdated attributes.
+        let held = if may_cache { self.proxy.hold_attributes(ino) } else { None };
+        let time = match held.as_ref().and_then(|held| held.validity(query, attributes)) {
+            Some(validity) => self.kernel.grant_attributes(ino, &validity),
+            None => Duration::ZERO,
+        };
+        send(time);
+    }
+
+    /// Whether the attributes are steady: the kernel certainly has the newest mode, owner, link count and size. It
+    /// decides nothing by the times, so it may then cache the attributes although the times keep changing.
+    fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
+        let ino = attributes.ino;
+        // In two cases, attributes never count as steady:
+        // * With the option `notify`, the mount repeats the changes of other mounts as system calls, to raise inotify
+        //   events. Those calls change the attributes in the kernel.
+        // * When a file in the page cache changes, the mount must wait for the threads that may be reading its pages.
+        //   It learns of those threads only from their requests for the attributes, which caching would prevent.
+        if self.options.notify || (attributes.kind == FileKind::File && self.uses_page_cache(ino)) {
+            return false;
+        }
+
+        // No attribute shows whether the kernel's copy of an ACL is current, so the inode must be known to have no ACL.
+        let xattrs = self.proxy.cached(&Query::ListXattrs { ino });
+        let lacks_acl = matches!(xattrs, Some(Ok(Answer::Bytes(names))) if !lists_acl(&names));
+        lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes, caller)) == Some(true)
+    }
+}

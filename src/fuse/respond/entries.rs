@@ -1,0 +1,67 @@
+//! The replies that give the kernel an inode at a name, and say for how long it may cache that name.
+
+use super::replies::Respond;
+use crate::abi::translate::{GENERATION, NO_INODE, file_attr};
+use crate::kernel_cache::directory_nodes::Route;
+use crate::mounted::Mounted;
+use crate::operations::contents::Reported;
+use crate::operations::names::Entry;
+use fuser::{Errno, INodeNo, ReplyEntry};
+use keelfs_fs::FileKind;
+use std::time::Duration;
+
+/// A reply that gives the kernel an inode at a name, as for a lookup or `mkdir`.
+pub struct EntryReply {
+    pub reply: ReplyEntry,
+    /// How the request has reached the inode: by a name in some directory, or as `.` or `..`.
+    pub route: Route,
+}
+
+impl Respond for EntryReply {
+    type With = Entry;
+    fn respond(self, outcome: Result<Entry, Errno>, mounted: &Mounted) {
+        let EntryReply { reply, route } = self;
+        let Entry { attributes, query, lookup, may_cache_name, caller } = match outcome {
+            Ok(entry) => entry,
+            Err(errno) => return reply.error(errno),
+        };
+        // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
+        lookup.sent();
+
+        // Choose the number by which the kernel will know the inode. Usually that is the inode's own number.
+        let mut attr = file_attr(&attributes);
+        if attributes.ino == mounted.root.ino() {
+            // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
+            attr.ino = INodeNo::ROOT;
+        } else if attributes.kind == FileKind::Directory {
+            // If another mount has moved the directory, and the kernel cannot follow, it gets a second number.
+            attr.ino = mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller);
+        }
+
+        let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
+        let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
+        match query {
+            Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
+            // An entry without a query has attributes that the kernel may not cache.
+            None => send(Duration::ZERO),
+        }
+    }
+}
+
+/// The reply to a lookup. The result `Ok(None)` means that the name does not exist, and that the kernel may cache this.
+pub struct LookupReply(pub EntryReply);
+
+impl Respond for LookupReply {
+    type With = Option<Entry>;
+    fn respond(self, outcome: Result<Option<Entry>, Errno>, mounted: &Mounted) {
+        let LookupReply(entry_reply) = self;
+        match outcome {
+            Ok(Some(entry)) => entry_reply.respond(Ok(entry), mounted),
+            Ok(None) => {
+                let name_time = mounted.kernel.name_time();
+                entry_reply.reply.entry_with_ttls(&Duration::ZERO, &name_time, &NO_INODE, GENERATION);
+            }
+            Err(errno) => entry_reply.respond(Err(errno), mounted),
+        }
+    }
+}

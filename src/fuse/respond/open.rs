@@ -1,0 +1,59 @@
+//! Decides whether an open file uses the kernel's page cache, or bypasses it with *direct IO*.
+//!
+//! The reply to an open gives the kernel a *handle*, the number by which later requests name the open file. The mount
+//! keeps a few flags in the highest bits of that number.
+
+use crate::files::handles::OpenGuard;
+use crate::mounted::Mounted;
+use crate::operations::contents::{READS_PAGES, SYNCS};
+use fuser::{FileHandle, FopenFlags};
+use keelfs_fs::Ino;
+
+/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). They use direct IO, because a read
+/// from cached pages is not atomic. The kernel may send their writes in parallel, because the cluster orders them.
+const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
+
+impl Mounted {
+    /// The handle and the flags for the reply to a program that opens a file with these `open(2)` flags. `open` counts
+    /// the file as open, and supplies the handle.
+    pub(super) fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
+        // If the flags say that `execve` opens the file, count it as a running program.
+        self.files.handles().begin_run(ino, flags);
+        let mut handle = open.into_handle().0;
+        if flags & libc::O_DSYNC != 0 {
+            handle |= SYNCS;
+        }
+
+        // Before Linux 6.6, SQLite can map its `-shm` file only if the file is open without direct IO. An open with one
+        // of these flags is not SQLite's, and keeps direct IO: through the page cache, the kernel would split an
+        // append.
+        let stays_direct = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) != 0;
+        if !stays_direct && self.locks.indexes().needs_page_cache(ino) {
+            return (FileHandle(handle | READS_PAGES), FopenFlags::empty());
+        }
+        if !self.options.pages {
+            return (FileHandle(handle), FILE_FLAGS);
+        }
+
+        // With the option `pages`, the kernel keeps current pages across opens, and read-only handles read from them.
+        let has_current_pages =
+            self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
+        let mut keep_cache = FopenFlags::empty();
+        if has_current_pages == Some(true) {
+            // `files::overlay` keeps `write(2)` and stores through a mapping from undoing each other, but only for
+            // files that it knows to have pages. It learns of pages from the kernel's reads, and forgets them at the
+            // file's last close. Kept pages are not read again, so feign a read. It ends at once, so any offset does.
+            drop(self.files.overlay().page_read_arrived(ino, 0));
+            keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
+        }
+        match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
+            libc::O_RDONLY => (FileHandle(handle | READS_PAGES), keep_cache),
+            _ => (FileHandle(handle), keep_cache | FILE_FLAGS),
+        }
+    }
+
+    /// Whether some handles of this file are opened without direct IO.
+    pub(super) fn uses_page_cache(&self, ino: Ino) -> bool {
+        self.options.pages || self.locks.indexes().needs_page_cache(ino)
+    }
+}

@@ -1,0 +1,177 @@
+//! The trait [`Respond`], and how each kind of result becomes a reply.
+
+use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use crate::mounted::Mounted;
+use crate::operations::contents::Reported;
+use crate::operations::names::{Created, Opened};
+use crate::operations::waiting::UNCHECKED;
+use bytes::Bytes;
+use fuser::{
+    Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+};
+use keelfs_base::limits::NAME_BYTES_MAX;
+use keelfs_fs::{Attributes, LockHolder, Query, Space};
+use keelfs_proxy::Capacity;
+use std::time::Duration;
+
+/// The unit of `statfs(2)`, in bytes.
+const STATFS_BLOCK_BYTES: u32 = 4096;
+
+/// If the kernel no longer knows the request of a reply, fuser 0.21 logs an error. That is normal after the caller was
+/// killed, so keelfs filters the line out of its log. Returns the target and the message of that line.
+pub fn log_of_killed_caller() -> (&'static str, String) {
+    let unknown = std::io::Error::from_raw_os_error(libc::ENOENT);
+    ("fuser::reply", format!("Failed to send FUSE reply: {unknown}"))
+}
+
+/// A reply that is sent once. If it is dropped instead, for example by a panic, fuser replies with `EIO`.
+pub trait Respond: Send + 'static {
+    /// The result of the operation, from which the reply is made.
+    type With: Send;
+    fn respond(self, outcome: Result<Self::With, Errno>, mounted: &Mounted);
+}
+
+/// Implement [`Respond`] for a reply of fuser: `respond!(reply type, result type, |reply, result| send it)`. The
+/// closure may also have the form `|reply, mounted, result|`. It handles only a success; an error is sent as its
+/// number.
+macro_rules! respond {
+    ($reply:ty, $with:ty, |$r:ident, $value:pat_param| $answer:expr) => {
+        respond!($reply, $with, |$r, _mounted, $value| $answer);
+    };
+    ($reply:ty, $with:ty, |$r:ident, $mounted:ident, $value:pat_param| $answer:expr) => {
+        impl Respond for $reply {
+            type With = $with;
+            fn respond(self, outcome: Result<$with, Errno>, $mounted: &Mounted) {
+                let $r = self;
+                match outcome {
+                    Ok($value) => $answer,
+                    Err(errno) => $r.error(errno),
+                }
+            }
+        }
+    };
+}
+
+respond!(ReplyEmpty, (), |reply, ()| reply.ok());
+respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
+respond!(ReplyAttr, Reported, |reply, mounted, reported| {
+    let query = Query::Attributes { ino: reported.attributes.ino };
+    mounted.send_with_time(&query, &reported, |time| reply.attr(&time, &file_attr(&reported.attributes)))
+});
+respond!(ReplyStatx, Reported, |reply, mounted, reported| {
+    let query = Query::Attributes { ino: reported.attributes.ino };
+    mounted.send_with_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
+});
+respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid, .. }| {
+    let (handle, reply_flags) = mounted.opened(attributes.ino, flags, open);
+    mounted.fencing.note_open(attributes.ino, handle.0, tid, flags);
+    reply.opened(handle, reply_flags)
+});
+respond!(ReplyCreate, Created, |reply, mounted, created| {
+    // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
+    created.entry.lookup.sent();
+    let attributes = created.entry.attributes;
+    // Under the option `pages`, `opened` lets a read-only handle use the page cache. The handle that creates a file is
+    // exempt, so pass `O_RDWR` in place of `O_RDONLY`. Of the other flags, pass those about syncs and direct IO.
+    let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
+    let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
+    let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
+    mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
+    // The mount has recorded no grant for the new name or its attributes, so the kernel may cache neither.
+    reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
+});
+respond!(ReplyWrite, u32, |reply, length| reply.written(length));
+respond!(ReplyLseek, i64, |reply, offset| reply.offset(offset));
+respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
+    None => reply.locked(0, 0, libc::F_UNLCK, 0),
+    Some(LockHolder { range, mode, pid, .. }) => {
+        let (start, end) = kernel_lock_range(range);
+        reply.locked(start, end, kernel_lock_kind(mode), pid)
+    }
+});
+// The used space is what the files hold. The log takes further space on disk, for example for deleted data. That space
+// counts as free, but not as available, until it is reclaimed.
+respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
+    let blocks = |bytes: u64| bytes / u64::from(STATFS_BLOCK_BYTES);
+    let used = blocks(space.usage.bytes);
+    let free_on_disk = blocks(capacity.free_bytes);
+    // Files that share data can add up to more than the size of the disk.
+    let disk_blocks = blocks(capacity.total_bytes).max(used.saturating_add(free_on_disk));
+
+    // In a directory with a quota, `df` shows the quota as the size of the file system.
+    let (total, free) = match space.bytes {
+        Some(quota) => (blocks(quota.limit), blocks(quota.available)),
+        None => (disk_blocks, disk_blocks.saturating_sub(used)),
+    };
+    let (inodes, free_inodes) = match space.files {
+        Some(quota) => (quota.limit, quota.available),
+        // Inodes need no space of their own on disk, so at least as many can be created as there are free blocks.
+        None => (space.usage.inodes.saturating_add(free_on_disk), free_on_disk),
+    };
+    let available = free.min(free_on_disk);
+    let name_bytes = NAME_BYTES_MAX as u32;
+    reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
+});
+
+/// The reply to `setattr`. The kernel may not cache its attributes: the kernel accepts this kind of reply even after an
+/// invalidation that is newer, and would then keep outdated attributes.
+pub struct SetattrReply(pub ReplyAttr);
+
+impl Respond for SetattrReply {
+    type With = Attributes;
+    fn respond(self, outcome: Result<Attributes, Errno>, _: &Mounted) {
+        match outcome {
+            Ok(attributes) => self.0.attr(&Duration::ZERO, &file_attr(&attributes)),
+            Err(errno) => self.0.error(errno),
+        }
+    }
+}
+
+/// The reply to `opendir`. It has no flags, because the kernel caches no listings.
+pub struct DirectoryReply {
+    pub reply: ReplyOpen,
+    /// The kernel's number of the directory.
+    pub node: INodeNo,
+}
+
+impl Respond for DirectoryReply {
+    type With = Opened;
+    fn respond(self, outcome: Result<Opened, Errno>, mounted: &Mounted) {
+        match outcome {
+            Ok(opened) => {
+                let mut handle = opened.open.into_handle().0;
+                // While the majority is lost, the open may have been permitted by outdated permissions. The flag makes
+                // the mount check them again before it lists the directory.
+                if opened.is_unchecked {
+                    handle |= UNCHECKED;
+                }
+                // Another directory may become the mount's root later, so record which one this handle has opened.
+                if self.node == INodeNo::ROOT {
+                    mounted.root.note_open(handle, opened.attributes.ino);
+                }
+                self.reply.opened(FileHandle(handle), FopenFlags::empty())
+            }
+            Err(errno) => self.reply.error(errno),
+        }
+    }
+}
+
+/// The reply with the value of an extended attribute, or with the list of names, for a buffer of `size` bytes. If
+/// `size` is 0, the caller asks only for the length.
+pub struct XattrReply {
+    pub reply: ReplyXattr,
+    pub size: u32,
+}
+
+impl Respond for XattrReply {
+    type With = Bytes;
+    fn respond(self, outcome: Result<Bytes, Errno>, _: &Mounted) {
+        match outcome {
+            Ok(bytes) if self.size == 0 => self.reply.size(bytes.len() as u32),
+            Ok(bytes) if bytes.len() > self.size as usize => self.reply.error(Errno::ERANGE),
+            Ok(bytes) => self.reply.data(&bytes),
+            Err(errno) => self.reply.error(errno),
+        }
+    }
+}
