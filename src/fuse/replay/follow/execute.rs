@@ -1,0 +1,67 @@
+//! Has the replay process execute the steps of a plan, and tells from their errors whether another plan may succeed.
+
+use super::follower::Follower;
+use crate::replay::calls::NOT_THE_MOUNT;
+use crate::replay::plan::ReplayStep;
+use crate::replay::process::ReplayProcess;
+
+/// Why an event was not raised.
+pub(super) enum Missed {
+    /// The tree has changed since the plan was made. A new plan may succeed.
+    ForNow,
+    /// The cluster or the process has failed.
+    Unanswered,
+    /// This mount cannot raise it.
+    ForGood,
+}
+
+impl Follower {
+    /// Have the replay process execute the steps, up to the first one that fails.
+    pub(super) async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
+        for ReplayStep { call, names } in steps {
+            // During the call, the process sees these names as they were before the change.
+            self.mounted.replay.show(names);
+            let result = match self.process() {
+                Ok(process) => process.execute(&call).await,
+                Err(why) => Err(why),
+            };
+            // `Ok` has the error number of the system call, or 0 for a success.
+            match result {
+                Ok(0) => {}
+                Ok(NOT_THE_MOUNT) => {
+                    self.warn("the mount is no longer at its place, or cannot see the ids of processes");
+                    return Err(Missed::ForGood);
+                }
+                Ok(libc::EACCES | libc::EPERM | libc::EROFS) => {
+                    self.warn("the mount's user may not change some files; mount as root");
+                    return Err(Missed::ForGood);
+                }
+                // Another file system is mounted there, or the file is being executed.
+                Ok(libc::EXDEV | libc::EBUSY | libc::ETXTBSY) => return Err(Missed::ForGood),
+                Ok(libc::ETIMEDOUT) => return Err(Missed::Unanswered),
+                Ok(_) => return Err(Missed::ForNow),
+                Err(why) => {
+                    self.warn(&format!("the replay process has failed, and is started again: {why}"));
+                    self.stop_process().await;
+                    return Err(Missed::Unanswered);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The replay process, which is started if there is none.
+    fn process(&mut self) -> std::io::Result<&mut ReplayProcess> {
+        let process = match self.process.take() {
+            Some(process) => process,
+            None => ReplayProcess::start(self.mounted.clone(), &self.mount_point)?,
+        };
+        Ok(self.process.insert(process))
+    }
+
+    pub(super) async fn stop_process(&mut self) {
+        if let Some(process) = self.process.take() {
+            process.stop().await;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The state of the task that follows the cluster's events.
+
+use crate::mounted::Mounted;
+use crate::replay::plan::Planner;
+use crate::replay::process::ReplayProcess;
+use crate::replay::restores::Restores;
+use bytes::Bytes;
+use keelfs_fs::{Event, Ino, LogIndex};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The time limit for a request for events, and for the queries of one plan.
+pub(super) const REQUEST_TIME: Duration = Duration::from_secs(10);
+
+/// The task that follows the cluster's events for one mount.
+pub struct Follower {
+    pub(super) mounted: Arc<Mounted>,
+    pub(super) mount_point: PathBuf,
+    /// The path of the mounted directory in the tree. The paths in events begin at that directory.
+    pub(super) top: Bytes,
+    /// The last entry whose events were fetched. `None`: unknown, so the next request only asks for the newest entry.
+    pub(super) through: Option<LogIndex>,
+    /// Events were missed, so a rescan is due.
+    pub(super) has_gap: bool,
+    pub(super) process: Option<ReplayProcess>,
+    /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
+    pub(super) restores: Restores,
+    /// Events that report the close of an executable file which is open on this mount. A close is replayed by opening
+    /// the file for writing, which would keep programs from executing it, so a placeholder is opened instead. That
+    /// would make the open file appear as deleted, so the event waits until the file is closed here too.
+    pub(super) deferred: HashMap<Ino, Event>,
+    /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
+    /// call could unmount such a file system. Reading them takes too long to do it for each event.
+    pub(super) mount_points: Vec<PathBuf>,
+    pub(super) mount_points_read: Instant,
+}
+
+impl Follower {
+    pub(super) fn planner(&self) -> Planner<'_> {
+        let deadline = Instant::now() + REQUEST_TIME;
+        Planner { mounted: &self.mounted, mount_points: &self.mount_points, top: &self.top, deadline }
+    }
+
+    pub(super) fn warn(&self, why: &str) {
+        self.mounted.warnings.warn(why, format!("inotify misses changes of other mounts: {why}"));
+    }
+}

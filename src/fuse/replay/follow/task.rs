@@ -1,0 +1,127 @@
+//! The loop that fetches the cluster's events, and has each of them raised.
+//!
+//! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, there is
+//! a *gap*, and the mount makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to
+//! look again.
+
+use super::follower::{Follower, REQUEST_TIME};
+use super::raise::LATE_AFTER;
+use crate::mounted::Mounted;
+use crate::replay::restores::Restores;
+use keelfs_fs::{Event, EventKind, Ino, LogIndex, Refusal};
+use keelfs_proxy::{Events, Failure};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How long a starting mount waits to learn the index of the newest entry, before it serves programs anyway.
+const START_TIME: Duration = Duration::from_secs(2);
+/// The pause after a batch of events. The writes to a busy file gather meanwhile, and are then merged into one event.
+const GATHER_TIME: Duration = Duration::from_millis(20);
+/// The pause after a failed request, and after a rescan.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The path of the mount's root in events.
+const ROOT_PATH: &[u8] = b"";
+
+impl Follower {
+    /// Call this before the mount serves programs, so that no change after their first watch is missed.
+    pub async fn new(mounted: Arc<Mounted>, mount_point: PathBuf) -> Follower {
+        let top = mounted.root.path.iter().flat_map(|name| [b"/", name.as_bytes()].concat()).collect();
+        let mut follower = Follower {
+            mounted,
+            mount_point,
+            top,
+            through: None,
+            has_gap: false,
+            process: None,
+            restores: Restores::default(),
+            deferred: HashMap::new(),
+            mount_points: Vec::new(),
+            mount_points_read: Instant::now(),
+        };
+        // The first answer has no events. It only sets `through` to the newest entry. Without that answer, the mount
+        // will start at a later entry, and so misses the events in between.
+        let first_answer = follower.fetch_events(START_TIME).await;
+        follower.has_gap = first_answer.is_none();
+        follower
+    }
+
+    /// Raise events until the mount has `ended`.
+    pub async fn run(mut self, ended: impl Future) {
+        tokio::select! {
+            () = self.follow() => {}
+            _ = ended => {}
+        }
+        self.stop_process().await;
+    }
+
+    async fn follow(&mut self) {
+        let mut last_answer_at = Instant::now();
+        loop {
+            // All fetched events have been handled. Publish that, because a `stat` of a removed directory waits for the
+            // directory's last events: its reply makes the kernel end the directory's watches.
+            self.mounted.replay.note_replayed(self.through);
+
+            // To tell whether an event is late, estimate its age. It may have happened right after the last answer, and
+            // have waited at the node while the mount was busy or paused.
+            let waited_at_node = last_answer_at.elapsed();
+            let Some(events) = self.fetch_events(REQUEST_TIME).await else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            last_answer_at = Instant::now();
+
+            for event in merged(&events) {
+                // An entry may have several events, so only the entries before this event's entry are complete.
+                let previous_entry = LogIndex(event.index.0.saturating_sub(1));
+                self.mounted.replay.note_replayed(Some(previous_entry));
+
+                let is_late = waited_at_node + last_answer_at.elapsed() > LATE_AFTER;
+                let is_raised = self.translate_and_replay(event, is_late).await;
+                self.has_gap |= !is_raised;
+            }
+            self.replay_deferred().await;
+
+            if self.has_gap {
+                let is_rescanned = self.rescan(ROOT_PATH).await;
+                self.has_gap = !is_rescanned;
+                sleep(RETRY_PAUSE).await;
+            } else if !events.is_empty() {
+                sleep(GATHER_TIME).await;
+            }
+        }
+    }
+
+    /// Fetch the next events, except those of this mount's own session. `None`: there was no answer `within` the time,
+    /// or the nodes no longer have the events.
+    async fn fetch_events(&mut self, within: Duration) -> Option<Vec<Event>> {
+        let proxy = &self.mounted.proxy;
+        match proxy.nodes().events(&self.top, self.through, proxy.live_session(), Instant::now() + within).await {
+            Ok(Ok(Events { events, through })) => {
+                self.through = Some(through);
+                return Some(events);
+            }
+            // The nodes no longer have the events. Continue from the newest entry, and make a rescan.
+            Ok(Err(_gap)) => {
+                self.through = None;
+                self.has_gap = true;
+            }
+            Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
+            Err(_) => {}
+        }
+        None
+    }
+}
+
+/// The events, without the repeated writes: a write is left out if the previous event of its inode is a write at the
+/// same path. One event is enough for both writes, because both have happened before the first one is replayed.
+fn merged(events: &[Event]) -> impl Iterator<Item = &Event> {
+    let mut last: HashMap<Ino, &Event> = HashMap::new();
+    events.iter().filter(move |event| {
+        let Some(before) = last.insert(event.ino, event) else { return true };
+        let are_both_writes = event.kind == EventKind::Write && before.kind == EventKind::Write;
+        !(are_both_writes && before.site == event.site)
+    })
+}
