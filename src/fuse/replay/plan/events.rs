@@ -1,0 +1,78 @@
+//! Chooses the kind of plan for an event, and plans a rescan.
+
+use super::planner::Planner;
+use super::steps::{EventName, ReplayStep, look_again};
+use crate::replay::calls::Syscall;
+use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Query, path_below};
+use keelfs_proxy::Failure;
+
+impl Planner<'_> {
+    /// The steps that raise an event. `is_late`: programs have had time to open the event's names since the change.
+    /// `is_last_try`: earlier plans for the event have failed, so the kernel is shown only placeholders to unlink or
+    /// move.
+    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
+        // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
+        let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
+        let may_be_watched = inodes.any(|ino| self.is_known(ino));
+        if !may_be_watched {
+            return Ok(Vec::new());
+        }
+        // The root has no name that a call could change, so only tell its watchers to look again.
+        let is_about_root = event.site.path.is_empty();
+        if is_about_root {
+            return Ok(vec![Syscall::Touch(b".".into()).into()]);
+        }
+
+        let target = self.resolve(&event.site).await?;
+        let source = match &event.kind {
+            EventKind::Create | EventKind::Remove => None,
+            EventKind::Rename { from } => Some(self.resolve(from).await?),
+            _ => return self.change_inode(event, target).await,
+        };
+
+        let names: Vec<&EventName> = source.iter().chain([&target]).collect();
+        let in_use: Vec<&EventName> = names.iter().copied().filter(|name| self.is_in_use(name)).collect();
+        if in_use.iter().any(|name| self.would_harm(name, is_late)) {
+            return Ok(touch_instead(&names, &in_use));
+        }
+
+        let mut steps = self.change_names(event, source.as_ref(), &target, is_last_try);
+        // These steps make the kernel drop the present inodes at the names. If one is the working directory of a
+        // program, `getcwd` fails for that program until the name is looked up again. So add that lookup.
+        for name in in_use {
+            if name.present.is_some_and(|present| present.kind == FileKind::Directory) {
+                steps.push(Syscall::Look(name.at.path()).into());
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Whether programs would notice if the kernel dropped the present inode at this name.
+    fn would_harm(&self, name: &EventName, is_late: bool) -> bool {
+        let is_open_file = |present: Attributes| {
+            present.kind != FileKind::Directory && self.mounted.files.handles().is_open(present.ino)
+        };
+        (is_late && name.present.is_some_and(is_open_file)) || self.is_mounted_on(name)
+    }
+
+    /// The step that tells the watchers of an inode to look again. `None`: the inode is gone, or is neither at nor
+    /// below the path `subtree`, which begins at the root of the mount.
+    pub async fn rescan(&self, ino: Ino, subtree: &[u8]) -> Result<Option<ReplayStep>, Failure> {
+        let Some(path) = self.path_of(ino).await? else { return Ok(None) };
+        let without_dot = &path[1..];
+        if path_below(without_dot, subtree).is_none() {
+            return Ok(None);
+        }
+        let found = self.find(Query::Attributes { ino }).await?;
+        Ok(found.map(|found| look_again(path, found.kind).into()))
+    }
+}
+
+/// The steps that replace a change of `names` if replaying it would harm programs. They only tell watchers to look
+/// again: the watchers of the directories of the names, and of the present inodes at the names that are `in_use`.
+fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep> {
+    let reachable = names.iter().filter(|name| name.detour.is_none());
+    let directories = reachable.map(|name| Syscall::Touch(name.at.directory.clone()));
+    let files = in_use.iter().filter_map(|name| Some(look_again(name.at.path(), name.present?.kind)));
+    directories.chain(files).map(ReplayStep::from).collect()
+}

@@ -1,0 +1,119 @@
+//! What a plan needs to know about the present tree: where an event's names are now, and who may be using them.
+//!
+//! An inode is *known* if the kernel has it in its cache.
+
+use super::steps::EventName;
+use crate::callers::replay::ShownName;
+use crate::mount::table;
+use crate::mounted::Mounted;
+use crate::replay::calls::{At, PROBE};
+use bytes::Bytes;
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Location, Name, Query, Refusal, Site, path_below};
+use keelfs_proxy::{Failure, ask};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+/// Plans the calls for events, by the present state of the tree.
+pub struct Planner<'a> {
+    pub mounted: &'a Mounted,
+    /// The mount points that any namespace has recently had within this mount.
+    pub mount_points: &'a [PathBuf],
+    /// The path of the mounted directory in the tree, with a slash before each name. It is empty for the tree's root.
+    pub top: &'a [u8],
+    /// The deadline of all queries to the cluster.
+    pub deadline: Instant,
+}
+
+impl Planner<'_> {
+    /// One page of a directory's listing: the entries that follow the cookie `after`. A deleted directory has none.
+    pub async fn entries(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
+        let query = Query::ReadDirectory { ino, after, limit: u32::MAX };
+        Ok(match none_if_missing(self.mounted.proxy.query(query, self.deadline).await)? {
+            Some(Answer::Directory { entries, .. }) => entries,
+            _ => Vec::new(),
+        })
+    }
+
+    /// Find out how a name of an event can be reached now, and what is there.
+    pub(super) async fn resolve(&self, site: &Site) -> Result<EventName, Failure> {
+        let parent = self.directory(site);
+        let name = site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        if let Some(directory) = self.path_of(parent).await? {
+            let location = location(parent, name)?;
+            let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
+            return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
+        }
+
+        // The directory has no path in the mount any more, so show it under a made-up name in the root. The inode
+        // number makes that name unique.
+        let made_up = format!("{PROBE}-{}", parent.0);
+        let is_directory = true;
+        let shown_parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(is_directory) };
+        let detour = ShownName { at: location(self.mounted.root.ino(), made_up.as_bytes())?, ino: Some(shown_parent) };
+        Ok(EventName {
+            at: At { directory: made_up.into(), name: name.into() },
+            location: location(shown_parent, name)?,
+            present: None,
+            detour: Some(detour),
+        })
+    }
+
+    /// The directory that contains a name of an event, by the inode number that this mount uses.
+    ///
+    /// That is usually `site.directory`. But a mount with a scoped certificate knows its root by another number than
+    /// events do. So a name in the root is recognized by its path: `/a` has no second slash, whereas `/d/a` has one.
+    pub(super) fn directory(&self, site: &Site) -> Ino {
+        let is_in_subdirectory = site.path.iter().skip(1).any(|byte| *byte == b'/');
+        if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }
+    }
+
+    /// The present path of an inode in the mount, such as `./d/a`. `None`: it has no such path.
+    pub(super) async fn path_of(&self, ino: Ino) -> Result<Option<Vec<u8>>, Failure> {
+        if ino == self.mounted.root.ino() {
+            return Ok(Some(b".".into()));
+        }
+        let answer = self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await;
+        let Some(path): Option<Bytes> = none_if_missing(answer.and_then(ask::typed))? else { return Ok(None) };
+        Ok(path_below(&path, self.top).map(|in_mount| [b".", in_mount].concat()))
+    }
+
+    /// The attributes that a query returns. `None`: the name or the inode does not exist.
+    pub(super) async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
+        none_if_missing(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
+    }
+
+    pub(super) fn is_known(&self, ino: Ino) -> bool {
+        ino == self.mounted.root.ino() || self.mounted.files.handles().is_known(ino)
+    }
+
+    /// Whether programs may be using the present inode at this name.
+    pub(super) fn is_in_use(&self, name: &EventName) -> bool {
+        name.present.is_some_and(|present| self.is_known(present.ino))
+    }
+
+    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. To be safe,
+    /// the answer is yes if the name occurs anywhere in the path of a mount point.
+    pub(super) fn is_mounted_on(&self, name: &EventName) -> bool {
+        // `self.mount_points` may be old, so read those of the mount's own namespace again.
+        let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
+        // If the table does not show which file system has a mount point, it gives only the point's last name, as a
+        // relative path. Such a point may belong to any file system, and does not count here.
+        let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
+        let mut components = points.flat_map(|point| point.iter());
+        components.any(|component| component.as_bytes() == name.at.name)
+    }
+}
+
+fn location(parent: Ino, name: &[u8]) -> Result<Location, Refusal> {
+    let name = Name::new(name).or(Err(Refusal::Invalid))?;
+    Ok(Location { parent, name })
+}
+
+/// Turn the refusal for a missing name or inode into `None`.
+fn none_if_missing<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match answer {
+        Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode)) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
