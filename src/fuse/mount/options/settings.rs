@@ -1,0 +1,145 @@
+//! The settings of a mount, and their defaults.
+
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::timing::DEFAULT_TIMEOUT;
+use keelfs_proxy::Freshness;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountOptions {
+    /// The source of the mount, which is the first column of `df`.
+    pub source: String,
+    /// Users other than the mounting one may use the mount. For users other than root, `/etc/fuse.conf` must permit
+    /// this option.
+    pub allow_other: bool,
+    pub read_only: bool,
+    /// Device nodes can be opened: the option `allow_dev`.
+    ///
+    /// This and `setuid` are off by default. Otherwise root of any machine could put a device node or a setuid program
+    /// into the tree, and so gain rights on this machine. Only root can turn them on. The options are not called `dev`
+    /// and `suid`, because mount(8) does not pass those on.
+    pub devices: bool,
+    /// Setuid and setgid bits and file capabilities have an effect when a program is executed.
+    pub setuid: bool,
+    /// Programs can be executed.
+    pub execute: bool,
+    /// Symbolic links are followed.
+    pub follow_links: bool,
+    /// `context=…` and the like, for SELinux.
+    pub labels: Vec<String>,
+    /// How long an operation may wait for the cluster.
+    pub timeout: Duration,
+    /// Operations wait for the cluster without a limit. `timeout` then limits only how long the mount waits when it
+    /// ends.
+    pub hard: bool,
+    /// If a container, or a service that the administrator has listed, has lost a lock or changes, the mount kills it,
+    /// so that it starts anew.
+    pub restart: bool,
+    /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
+    /// [`Freshness::Confirmed`] asks a majority each time.
+    pub freshness: Freshness,
+    /// How much memory the mount uses to keep answers, in bytes.
+    pub memory_bytes: u64,
+    /// The kernel's page cache serves files that are open only for reading.
+    pub pages: bool,
+    /// inotify reports the changes of other mounts too.
+    pub notify: bool,
+    /// If set, changes may complete before they are durable. If the mount falls silent while it has such changes, the
+    /// cluster waits this long for the mount before it gives them up.
+    pub write_behind: Option<Duration>,
+    /// The attributes `user.keelfs.*` can only be read.
+    pub read_only_attributes: bool,
+    /// Who may enter `.snapshots`.
+    pub snapshots: SnapshotAccess,
+    /// The largest write request, in bytes. The kernel splits larger writes.
+    pub write_bytes_max: u32,
+    /// What to do if no node responds.
+    pub retry: Retry,
+    /// Where the process serves metrics, and the file with the password for them.
+    pub metrics: Option<SocketAddr>,
+    pub metrics_password: Option<PathBuf>,
+    /// The options that have no effect, and the reasons.
+    pub without_effect: Vec<(String, &'static str)>,
+}
+
+/// Who may enter `.snapshots`: the mount option `snapshots`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotAccess {
+    Off,
+    /// Root, and the owner of the directory.
+    Owner,
+    All,
+    /// Only root. For other users, the name does not exist.
+    Root,
+}
+
+/// How long a mount is retried, and whether in the background: `retry=`, `bg` and `fg` of nfs(5).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retry {
+    /// `None`: the default, which differs between foreground and background.
+    pub time: Option<Duration>,
+    /// `None`: neither `bg` nor `fg` was given.
+    pub background: Option<bool>,
+    /// `_netdev`: the mount is made at boot, when the cluster may not be running yet.
+    pub at_boot: bool,
+    /// `nofail`: it is no error if the mount does not exist yet.
+    pub may_be_missing: bool,
+}
+
+impl Default for MountOptions {
+    fn default() -> MountOptions {
+        MountOptions {
+            source: "keelfs".to_owned(),
+            allow_other: false,
+            read_only: false,
+            devices: false,
+            setuid: false,
+            execute: true,
+            follow_links: true,
+            labels: Vec::new(),
+            timeout: DEFAULT_TIMEOUT,
+            hard: false,
+            restart: false,
+            freshness: Freshness::Linearizable,
+            memory_bytes: 256 << 20,
+            pages: false,
+            notify: false,
+            write_behind: None,
+            read_only_attributes: false,
+            snapshots: SnapshotAccess::Owner,
+            write_bytes_max: BODY_BYTES_MAX as u32,
+            retry: Retry::default(),
+            metrics: None,
+            metrics_password: None,
+            without_effect: Vec::new(),
+        }
+    }
+}
+
+impl MountOptions {
+    /// The options that affect programs, for `keelfs sessions`. The text has no paths and no addresses.
+    pub(crate) fn summary(&self) -> String {
+        let timeout = format!("timeout={}s", self.timeout.as_secs_f64());
+        let options = [
+            (self.read_only, "ro"),
+            (self.write_behind.is_some(), "write-behind"),
+            (self.hard, "hard"),
+            (self.restart, "restart"),
+            (self.timeout != MountOptions::default().timeout, &timeout),
+            (self.freshness == Freshness::Nearest, "consistency=local"),
+            (self.freshness == Freshness::Confirmed, "consistency=quorum"),
+            (self.snapshots == SnapshotAccess::Root, "snapshots=root"),
+            (self.snapshots == SnapshotAccess::All, "snapshots=all"),
+            (self.snapshots == SnapshotAccess::Off, "snapshots=off"),
+            (self.pages, "pages"),
+            (self.notify, "notify"),
+            (self.read_only_attributes, "ro_attributes"),
+            (self.devices, "allow_dev"),
+            (self.setuid, "allow_suid"),
+            (!self.execute, "noexec"),
+        ];
+        options.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name).collect::<Vec<_>>().join(",")
+    }
+}
