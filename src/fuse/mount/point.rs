@@ -1,0 +1,101 @@
+//! Finds and prepares the mount point.
+//!
+//! If the process of a keelfs mount was killed, every access fails with ENOTCONN. This *dead* mount is removed before a
+//! new one is made. Mounts of other file systems are never removed.
+
+use super::detach::detach;
+use super::error::{MountError, refused};
+use super::table::{is_automounted, mounted_at};
+use std::io::{Error, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// How long an existing mount may take to respond.
+const PROBE_TIME: Duration = Duration::from_secs(5);
+/// Mounts can be stacked on one path. At most this many dead ones are removed from it.
+const DEAD_MOUNTS_MAX: usize = 16;
+
+/// The path as it is in the kernel's table: absolute, and without symbolic links. A dead mount fails every access, so
+/// then only its parent is resolved, and its last name is appended.
+pub fn canonical(path: &Path) -> Result<PathBuf, MountError> {
+    let error = match path.canonicalize() {
+        Ok(canonical) => return Ok(canonical),
+        Err(error) => error,
+    };
+    let is_dead_mount = error.raw_os_error() == Some(libc::ENOTCONN);
+    if is_dead_mount
+        && let Some(parent) = path.parent()
+        && let Some(name) = path.file_name()
+    {
+        let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+        let parent = parent.canonicalize().map_err(|error| no_directory(path, &error))?;
+        return Ok(parent.join(name));
+    }
+    Err(no_directory(path, &error))
+}
+
+fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
+    MountError::NoDirectory { path: path.display().to_string(), why: why.to_string() }
+}
+
+/// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a
+/// dead mount of another file system. A live mount of another file system counts as an ordinary directory.
+pub fn clear(path: &Path) -> Result<(), MountError> {
+    let already_mounted = || MountError::Mounted { path: path.display().to_string() };
+    for _ in 0..DEAD_MOUNTS_MAX {
+        let Some(entry) = mounted_at(path) else { break };
+        let is_ours = entry.is_ours();
+        match probe(path) {
+            Ok(()) if is_ours => return Err(already_mounted()),
+            Ok(()) => break,
+            Err(error) if is_ours && error.raw_os_error() == Some(libc::ENOTCONN) => {
+                tracing::info!("removing a dead keelfs mount at {}", path.display());
+                detach(path)
+                    .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
+            }
+            // The mount is slow or fails in another way, so its process may be alive.
+            Err(_) if is_ours => return Err(already_mounted()),
+            Err(error) => return Err(MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() }),
+        }
+    }
+
+    // The path must be a directory. If an automounter waits there, skip that check: it would block until the mount
+    // exists, which this process is about to make.
+    if is_automounted(path) {
+        return Ok(());
+    }
+    match path.metadata() {
+        Ok(metadata) if metadata.is_dir() => Ok(()),
+        Ok(_) => Err(no_directory(path, &"it is not a directory")),
+        Err(error) => Err(no_directory(path, &error)),
+    }
+}
+
+/// Check that the mount at this path responds. This uses a thread of its own, because a broken file system may block
+/// the thread for ever.
+fn probe(path: &Path) -> Result<(), Error> {
+    let path = path.to_owned();
+    let (sender, receiver) = mpsc::sync_channel(1);
+    std::thread::spawn(move || {
+        // The receiver may have timed out.
+        let _ = sender.send(path.metadata().map(drop));
+    });
+    receiver.recv_timeout(PROBE_TIME).unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mount::table;
+
+    #[test]
+    fn mounts_of_other_file_systems_and_missing_directories_are_not_changed() {
+        let before = table::mounts();
+        clear(Path::new("/proc")).unwrap();
+        assert_eq!(table::mounts(), before);
+        let missing = canonical(Path::new("/nowhere/at/all")).unwrap_err();
+        assert!(missing.to_string().contains("mkdir -p /nowhere/at/all"), "{missing}");
+        assert!(clear(Path::new("/proc/version")).unwrap_err().to_string().contains("not a directory"));
+    }
+}
