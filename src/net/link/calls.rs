@@ -1,0 +1,105 @@
+//! The calls of one connection that wait for their responses.
+//!
+//! Responses arrive in any order. So a call registers its number in [`PendingCalls`] before its request is sent, and
+//! waits as a [`QueuedCall`]. The wait ends with the response, at the deadline, or when the connection is lost. A call
+//! that is dropped removes its registration.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::timeout_at;
+
+use crate::handshake;
+use crate::identity::AdmissionCheck;
+use crate::message::{KIND_REFUSED, KIND_REJECTED, Message, NetError};
+
+/// The calls of one connection that wait for their responses.
+pub(super) struct PendingCalls {
+    /// Where to deliver each response, by call number. `Err`: the connection was lost, for this reason.
+    pub(super) calls: Mutex<Result<HashMap<u64, oneshot::Sender<Message>>, String>>,
+}
+
+impl PendingCalls {
+    /// Register a call, and return the receiver of its response. `Err`: why the connection was lost.
+    pub(super) fn add(&self, call: u64) -> Result<oneshot::Receiver<Message>, String> {
+        let (sender, receiver) = oneshot::channel();
+        match &mut *self.calls.lock() {
+            Ok(calls) => calls.insert(call, sender),
+            Err(why) => return Err(why.clone()),
+        };
+        Ok(receiver)
+    }
+
+    /// Hand a response to its caller, if the caller still waits.
+    pub(super) fn complete(&self, call: u64, response: Message) {
+        let sender = self.remove(call);
+        if let Some(sender) = sender {
+            // An error means that the call was abandoned.
+            let _ = sender.send(response);
+        }
+    }
+
+    /// Forget a call, and return the sender of its response if the call was still registered.
+    fn remove(&self, call: u64) -> Option<oneshot::Sender<Message>> {
+        match &mut *self.calls.lock() {
+            Ok(calls) => calls.remove(&call),
+            Err(_) => None,
+        }
+    }
+
+    /// End all calls, because the connection was lost.
+    pub(super) fn fail(&self, why: String) {
+        // Dropping the senders wakes their callers. That happens after the lock is released.
+        let calls = std::mem::replace(&mut *self.calls.lock(), Err(why));
+        drop(calls);
+    }
+
+    /// Why the connection was lost.
+    fn failure(&self) -> String {
+        self.calls.lock().as_ref().err().cloned().unwrap_or_else(|| "closed".into())
+    }
+}
+
+/// A call whose request has been queued.
+pub(super) struct QueuedCall {
+    pub(super) number: u64,
+    pub(super) response: oneshot::Receiver<Message>,
+    pub(super) pending: Arc<PendingCalls>,
+    pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
+    /// Counts the bytes of the request as in flight.
+    pub(super) _permit: OwnedSemaphorePermit,
+}
+
+impl QueuedCall {
+    /// Wait for the response. Two kinds of responses become errors: the server has *refused* this one message, or it
+    /// has *rejected* this node, which may then never take part in the cluster.
+    pub(super) async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
+        let message = match timeout_at(deadline.into(), &mut self.response).await {
+            Err(_elapsed) => return Err(NetError::Timeout { address }),
+            Ok(Err(_sender_dropped)) => return Err(NetError::Broken { address, why: self.pending.failure() }),
+            Ok(Ok(message)) => message,
+        };
+        let why = match message.kind {
+            KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
+            KIND_REJECTED => {
+                // The server has rejected this node. Pass the rejection to this node's admission check, and fail the
+                // call with the rejection's reason.
+                let notify_admission = |rejection| handshake::notify(self.admission.as_deref(), rejection);
+                let error = handshake::report_rejection(&message.header, notify_admission);
+                error.to_string()
+            }
+            _ => return Ok(message),
+        };
+        Err(NetError::Refused { address, why })
+    }
+}
+
+impl Drop for QueuedCall {
+    fn drop(&mut self) {
+        // An abandoned call would otherwise stay registered until a response arrives, which may be never.
+        self.pending.remove(self.number);
+    }
+}

@@ -1,0 +1,109 @@
+//! One connection attempt: dial, encrypt if this process has a certificate, and shake hands.
+//!
+//! The attempt owns the lock of the link's connection, so at most one attempt runs at a time. Its error tells an
+//! address that does not respond from a process that refuses the handshake, because only a refusal pauses further
+//! attempts.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinHandle;
+
+use super::connection::Connection;
+use super::state::LinkState;
+use crate::handshake::{self, Hello};
+use crate::keys::PeerCertificate;
+use crate::message::{NOTHING_LISTENS, NetError};
+use crate::tls;
+use crate::tls_error::DateError;
+use crate::wire::{self, Wire};
+
+/// Time limit of one connection attempt, whatever the deadline of the call is.
+const CONNECT_TIME: Duration = Duration::from_secs(2);
+
+type ConnectionGuard = OwnedMutexGuard<Option<Connection>>;
+
+impl LinkState {
+    /// Run [`Self::connect_locked`] in a new task. This is a separate function that is never inlined, so that the large
+    /// future is compiled once, and not again in each crate that awaits a call.
+    #[inline(never)]
+    pub(super) fn spawn_connect(
+        self: Arc<Self>,
+        connection: ConnectionGuard,
+    ) -> JoinHandle<Result<ConnectionGuard, NetError>> {
+        tokio::spawn(self.connect_locked(connection))
+    }
+
+    /// Replace the connection in `guard` with a new one, and return the guard.
+    async fn connect_locked(self: Arc<Self>, mut guard: ConnectionGuard) -> Result<ConnectionGuard, NetError> {
+        *guard = None;
+        match self.connect().await {
+            Ok(connection) => *guard = Some(connection),
+            Err(why) => {
+                self.record_failure(&why);
+                return Err(why);
+            }
+        }
+        // After a success, the next refused handshake starts with the shortest pause again.
+        self.failures.lock().refused_handshakes = 0;
+        Ok(guard)
+    }
+
+    async fn connect(&self) -> Result<Connection, NetError> {
+        let address = self.address;
+        match tokio::time::timeout(CONNECT_TIME, self.connect_and_shake_hands()).await {
+            Ok(Ok((wire, certificate))) => Ok(Connection::run(wire, certificate)),
+            Ok(Err(e)) => Err(connect_error(address, &e)),
+            Err(_elapsed) => Err(NetError::Connect { address, why: "no response".into() }),
+        }
+    }
+
+    /// Open a connection, and complete its handshakes. Also returns the server's certificate, if this process uses
+    /// certificates.
+    async fn connect_and_shake_hands(&self) -> std::io::Result<(Wire, Option<PeerCertificate>)> {
+        let hello = Hello {
+            cluster: self.own.cluster,
+            node: self.own.node,
+            start: self.own.start,
+            purpose: self.purpose,
+            expected: self.expected,
+        };
+
+        let wire = wire::dial(self.address, self.purpose).await?;
+        let (mut wire, certificate) = match &self.own.keys {
+            Some(keys) => {
+                let (encrypted, certificate) = Box::pin(tls::connect(wire, keys)).await?;
+                (encrypted, Some(certificate))
+            }
+            None => (wire, None),
+        };
+
+        let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
+        // In TLS 1.3, `tls::connect` returns before the server has checked our certificate. If the server does not
+        // accept it, the TLS error comes from the first read, which is in our own handshake. `tls::described` gives
+        // such an error a readable reason.
+        handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
+        Ok((wire, certificate))
+    }
+}
+
+/// Classify the error of a connection attempt.
+fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
+    if let Some(&why) = error.get_ref().and_then(|inner| inner.downcast_ref::<DateError>()) {
+        return NetError::CertificateDate { address, why };
+    }
+
+    // A refused handshake is `PermissionDenied`. The kernel reports that kind too, for a firewall, but its errors have
+    // an error number, and those of this crate do not.
+    let is_from_kernel = error.raw_os_error().is_some();
+    match error.kind() {
+        // A process has responded, but refused the handshake or speaks another protocol.
+        ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported if !is_from_kernel => {
+            NetError::Handshake { address, why: error.to_string() }
+        }
+        ErrorKind::ConnectionRefused => NetError::Connect { address, why: NOTHING_LISTENS.into() },
+        _ => NetError::Connect { address, why: error.to_string() },
+    }
+}

@@ -1,0 +1,79 @@
+//! An established connection, and the task that writes its requests and reads its responses.
+//!
+//! The two directions end together. For example, the server closes the socket, so a read fails. The task then stops the
+//! writer, and fails all calls that still wait, with the error of that read as the reason.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::sync::mpsc;
+
+use super::calls::PendingCalls;
+use crate::frame::{self, Direction, Outgoing, WriteDeadline, write_frames};
+use crate::keys::PeerCertificate;
+use crate::tls;
+use crate::wire::Wire;
+use crate::writer::Writer;
+
+/// The most frames that wait to be written.
+const QUEUE_FRAMES_MAX: usize = 256;
+/// The buffer for reading responses.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// The callers' handle to an established connection and its task.
+pub(super) struct Connection {
+    /// The requests to be written. It is closed when the connection is lost.
+    pub(super) queue: mpsc::Sender<Outgoing>,
+    /// Writes the queued requests to the socket. It normally runs in the connection's task, but a call can also run it
+    /// on the call's own thread ([`Writer::write_now`]).
+    pub(super) writer: Arc<Writer>,
+    pub(super) pending: Arc<PendingCalls>,
+    /// The number of the next call.
+    pub(super) next_call: u64,
+}
+
+impl Connection {
+    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the certificate
+    /// of the other end is no longer accepted.
+    pub(super) fn run(Wire { read, write }: Wire, certificate: Option<PeerCertificate>) -> Connection {
+        let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
+        let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
+        let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));
+
+        let task_pending = pending.clone();
+        let task_writer = writer.clone();
+        tokio::spawn(async move {
+            let why = tokio::select! {
+                why = task_writer.drive() => why,
+                why = read_responses(read, &task_pending) => why,
+                // "This node" in the message is the server.
+                why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
+            };
+            task_writer.close();
+            task_pending.fail(why);
+        });
+        Connection { queue, writer, pending, next_call: 1 }
+    }
+}
+
+/// Write the queued requests until that fails or the queue is closed. Returns why the writing has ended.
+async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Outgoing>) -> String {
+    // The writes have no deadline, because a busy server may stop reading until it has memory for more requests.
+    match write_frames(&mut write, &mut frames, WriteDeadline::None).await {
+        Ok(()) => "the link was dropped".into(),
+        Err(e) => e.to_string(),
+    }
+}
+
+/// Deliver responses to their calls until the connection ends. Returns why it has ended.
+async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls) -> String {
+    let mut read = BufReader::with_capacity(READ_BUFFER_BYTES, read);
+    loop {
+        match frame::read_frame(&mut read).await {
+            Ok(frame) if frame.direction == Direction::Response => pending.complete(frame.call, frame.message),
+            Ok(_) => return "the server sent a request".into(),
+            Err(e) => return e.to_string(),
+        }
+    }
+}

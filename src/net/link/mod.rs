@@ -1,0 +1,124 @@
+//! A link: the calling end of one connection.
+//!
+//! A link connects when it is first used, and again after its connection was lost. Each connection has a task, which
+//! writes the queued requests and reads the responses. For example, a mount starts a slow read as call 1, and then a
+//! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that
+//! number.
+//!
+//! Invariants:
+//!
+//! * Requests are written in the order in which the calls were started.
+//! * A request is never sent twice. If the connection is lost, all its calls fail, and the next call connects again.
+//! * At most one connection attempt runs at a time. Calls that wait for it share its result.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `state` | what the clones of a link share, and the pause after a refused handshake |
+//! | `request` | how a call queues its request |
+//! | `connect` | one connection attempt |
+//! | `connection` | an established connection, and its task |
+//! | `calls` | the calls that wait for their responses |
+
+mod calls;
+mod connect;
+mod connection;
+mod request;
+mod state;
+
+use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
+use keelfs_base::telemetry::repeated::Repeated;
+use parking_lot::Mutex;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
+
+use crate::identity::{AdmissionCheck, Identity, NodeId};
+use crate::message::{Message, NetError, Purpose};
+use state::{IN_FLIGHT_BYTES_MAX, LinkState};
+
+/// A link to one address for one purpose. Clones share the connection.
+#[derive(Clone)]
+pub struct Link {
+    state: Arc<LinkState>,
+}
+
+impl Link {
+    /// A link that connects at its first call. `expected` is the node that must respond at this address; with `None`,
+    /// any node of the cluster may.
+    pub fn new(own: Identity, address: SocketAddr, expected: Option<NodeId>, purpose: Purpose) -> Link {
+        Link::with_admission(own, address, expected, purpose, None)
+    }
+
+    /// A link between nodes. `admission` checks the peer, and is notified if the peer rejects this process.
+    pub fn to_peer(
+        own: Identity,
+        address: SocketAddr,
+        node: NodeId,
+        purpose: Purpose,
+        admission: Arc<dyn AdmissionCheck>,
+    ) -> Link {
+        Link::with_admission(own, address, Some(node), purpose, Some(admission))
+    }
+
+    fn with_admission(
+        own: Identity,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+        purpose: Purpose,
+        admission: Option<Arc<dyn AdmissionCheck>>,
+    ) -> Link {
+        let state = LinkState {
+            own,
+            address,
+            expected,
+            purpose,
+            admission,
+            connection: Arc::default(),
+            failures: Mutex::default(),
+            refused: Repeated::default(),
+            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
+        };
+        Link { state: Arc::new(state) }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.state.address
+    }
+
+    /// Send a message and wait for the response until the deadline.
+    pub async fn call(&self, message: Message, deadline: Instant) -> Result<Message, NetError> {
+        let response = self.start(message, deadline).await?;
+        response.await
+    }
+
+    /// Queue a message and return a future of the response, for pipelining. Messages are sent in the order of these
+    /// calls. Dropping the future abandons the call, but the server may still handle the message.
+    pub async fn start(
+        &self,
+        message: Message,
+        deadline: Instant,
+    ) -> Result<impl Future<Output = Result<Message, NetError>> + Send + 'static + use<>, NetError> {
+        let address = self.state.address;
+        let bytes = checked_bytes(&message)?;
+        let queued = timeout_at(deadline.into(), self.state.clone().queue(message, bytes)).await;
+        let call = match queued {
+            Ok(result) => result?,
+            Err(_elapsed) => {
+                return Err(NetError::Connect { address, why: "not connected before the deadline".into() });
+            }
+        };
+        Ok(call.response(address, deadline))
+    }
+}
+
+/// The bytes of a message's header and body together. An error if either is too large for a frame.
+fn checked_bytes(message: &Message) -> Result<u32, NetError> {
+    let too_large = |what, length, limit| Err(NetError::TooLarge { what, length, limit });
+    match (message.header.len(), message.body.len()) {
+        (length, _) if length > FRAME_HEADER_BYTES_MAX => too_large("message header", length, FRAME_HEADER_BYTES_MAX),
+        (_, length) if length > FRAME_BODY_BYTES_MAX => too_large("message body", length, FRAME_BODY_BYTES_MAX),
+        (header, body) => Ok((header + body) as u32),
+    }
+}

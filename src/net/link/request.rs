@@ -1,0 +1,60 @@
+//! How a call queues its request.
+//!
+//! The call holds the lock of the connection throughout, so requests are written in the order in which the calls were
+//! started. Under that lock it waits for space among the bytes in flight, connects if necessary, takes the next call
+//! number, and hands its frame to the writer.
+
+use std::sync::Arc;
+
+use super::calls::QueuedCall;
+use super::state::{IN_FLIGHT_BYTES_MAX, LinkState};
+use crate::frame::{Direction, Frame, Outgoing};
+use crate::message::{Message, NetError};
+
+impl LinkState {
+    /// Queue a request of this many bytes. Connects first if there is no working connection.
+    pub(super) async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
+        let broken = |why: String| NetError::Broken { address: self.address, why };
+
+        // Wait for the earlier calls to be queued. Fail if a connection attempt has failed during that wait, or if
+        // attempts are paused. Then wait for space among the bytes in flight.
+        let failures_before = self.failures.lock().count;
+        let mut guard = self.connection.clone().lock_owned().await;
+        self.check_failures(failures_before)?;
+        let permit = self.in_flight.clone().acquire_many_owned(bytes).await.map_err(|e| broken(e.to_string()))?;
+
+        if guard.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
+            // Connect in a separate task, which takes the lock and gives it back. So the attempt continues if this call
+            // times out. Otherwise calls whose deadline is shorter than the time to connect would never get a
+            // connection.
+            let connecting = self.clone().spawn_connect(guard);
+            let attempt = connecting.await.map_err(|task_error| broken(task_error.to_string()))?;
+            guard = attempt?;
+        }
+        let Some(connection) = &mut *guard else { return Err(broken("no connection".into())) };
+
+        // Register the call before its request is sent, so that the response finds it.
+        let number = connection.next_call;
+        connection.next_call += 1;
+        let response = connection.pending.add(number).map_err(broken)?;
+        let pending = connection.pending.clone();
+        let call = QueuedCall { number, response, pending, admission: self.admission.clone(), _permit: permit };
+
+        let frame = Frame { direction: Direction::Request, call: number, message };
+        // The frame carries no permit: `call` holds it, because the bytes count as in flight until the response
+        // arrives.
+        let outgoing = Outgoing { frame, permits: Vec::new() };
+        let slot = connection.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
+
+        // If all permits in use are this call's, no other call is in flight. Then write the request on this thread,
+        // which saves waking the connection's task. Otherwise more requests may follow at once, and that task writes
+        // them together.
+        let is_only_call = self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX;
+        if is_only_call {
+            connection.writer.write_now(|| slot.send(outgoing));
+        } else {
+            slot.send(outgoing);
+        }
+        Ok(call)
+    }
+}

@@ -1,0 +1,105 @@
+//! What the clones of a link share, including its failed connection attempts.
+//!
+//! A link remembers failures so that calls do not repeat an attempt in vain. For example, three calls wait while a
+//! fourth connects to a host that is down. When that attempt times out, all four fail with its error.
+
+use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
+use keelfs_base::telemetry::repeated::Repeated;
+use parking_lot::Mutex;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+
+use super::connection::Connection;
+use crate::identity::{AdmissionCheck, Identity, NodeId};
+use crate::message::{NetError, Purpose};
+
+/// The most bytes of requests in flight on one link: queued, or sent and waiting for their responses.
+pub(super) const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+/// A handshake is *refused* if either end does not accept the other, for example for a wrong certificate or cluster.
+/// That usually happens again. So the next attempt comes after a pause, which doubles up to the maximum. Calls fail at
+/// once until then.
+const REFUSED_PAUSE: Duration = Duration::from_millis(100);
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+// A request above the limit would wait forever. The limit even leaves room for two of the largest requests at once.
+const _: () = assert!(IN_FLIGHT_BYTES_MAX > 2 * (FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX));
+
+/// What the clones of a link share.
+pub(super) struct LinkState {
+    /// The identity of this process.
+    pub(super) own: Identity,
+    pub(super) address: SocketAddr,
+    /// The node that must respond at the address. `None`: any node of the cluster.
+    pub(super) expected: Option<NodeId>,
+    pub(super) purpose: Purpose,
+    /// On a link between nodes: decides in each handshake whether the other node may take part in the cluster, and is
+    /// notified if the other node decides that this one may not.
+    pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
+    /// `None`: not connected. A call holds this lock until its request is queued. The lock is fair, so requests are
+    /// written in the order in which the calls were started.
+    pub(super) connection: Arc<tokio::sync::Mutex<Option<Connection>>>,
+    pub(super) failures: Mutex<Failures>,
+    /// Logs refused handshakes, and only counts their repetitions.
+    pub(super) refused: Repeated,
+    /// One permit for each byte of the requests in flight.
+    pub(super) in_flight: Arc<Semaphore>,
+}
+
+/// Failed connection attempts.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The number of all failed attempts of this link.
+    pub(super) count: u64,
+    /// The error of the last failed attempt.
+    last: Option<NetError>,
+    /// Refused handshakes in a row.
+    pub(super) refused_handshakes: u32,
+    /// No new attempt before this time.
+    retry_at: Option<Instant>,
+}
+
+impl LinkState {
+    /// Returns the error of the last connection attempt, if this call should not make an attempt of its own. There are
+    /// two such cases:
+    ///
+    /// * The pause after a refused handshake has not ended.
+    /// * An attempt has failed while this call waited for the lock, so the count of failures is no longer
+    ///   `count_before`. If each waiting call made its own attempt, they would time out one after the other.
+    pub(super) fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
+        let failures = self.failures.lock();
+        let must_pause = failures.retry_at.is_some_and(|at| Instant::now() < at);
+        match &failures.last {
+            Some(why) if failures.count != count_before || must_pause => Err(why.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Remember a failed connection attempt. After a refused handshake, start a pause.
+    pub(super) fn record_failure(&self, why: &NetError) {
+        let mut failures = self.failures.lock();
+        failures.count += 1;
+        failures.last = Some(why.clone());
+        if !why.is_failed_handshake() {
+            failures.retry_at = None;
+            failures.refused_handshakes = 0;
+            return;
+        }
+
+        // The limit on the doublings prevents an overflow.
+        let doublings = failures.refused_handshakes.min(16);
+        let pause = REFUSED_PAUSE.saturating_mul(1 << doublings).min(REFUSED_PAUSE_MAX);
+        failures.retry_at = Some(Instant::now() + pause);
+        failures.refused_handshakes += 1;
+
+        // An operator has to fix a refused handshake, so it is logged. A node has several links to each peer, and all
+        // would log the same. So only the link for votes and heartbeats (`Control`) does.
+        let is_between_nodes = self.admission.is_some();
+        if is_between_nodes && self.purpose == Purpose::Control {
+            // All refused handshakes of this link count as repetitions of one message, whatever their reasons.
+            let kind_of_message = "";
+            self.refused.warn(kind_of_message, why);
+        }
+    }
+}
