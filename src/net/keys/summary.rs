@@ -1,0 +1,38 @@
+//! What monitoring learns about the CAs and the revocations of a process.
+
+use std::collections::BTreeSet;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Keys;
+
+/// A summary of the certificates that a process accepts, by which monitoring finds processes that disagree. It has the
+/// number and a hash of the trusted CAs, and the same for the revocations. The hashes have 48 bits, so that the
+/// floating-point value of a metric holds them exactly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Summary {
+    pub authorities: u64,
+    pub authorities_hash: u64,
+    pub revoked: u64,
+    pub revoked_hash: u64,
+    /// The last reload has found unusable files.
+    pub reload_failed: bool,
+}
+
+impl Keys {
+    pub fn summary(&self) -> Summary {
+        let ledger = self.ledger();
+        let certificates = ledger.trust.authorities.iter().map(|authority| &authority[..]);
+        let (authorities, authorities_hash) = count_and_hash(certificates);
+        let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
+        let (revoked, revoked_hash) = count_and_hash(serials.map(Vec::as_slice));
+        let reload_failed = self.loaded.borrow().reload_failed;
+        Summary { authorities, authorities_hash, revoked, revoked_hash, reload_failed }
+    }
+}
+
+/// The number of different items, and a hash of 48 bits that does not depend on their order.
+fn count_and_hash<'a>(items: impl Iterator<Item = &'a [u8]>) -> (u64, u64) {
+    let hashes: BTreeSet<u64> = items.map(xxh3_64).collect();
+    let combined = hashes.iter().fold(0, |all, hash| all ^ hash);
+    (hashes.len() as u64, combined >> 16)
+}
