@@ -1,0 +1,199 @@
+//! The log in memory, and the changes to it.
+//!
+//! A change takes effect here at once, and queues the job that writes it to the disk. For example, [`Memory::append`]
+//! enters an entry in the index, puts its bytes into the cache, and queues a [`Job::Entry`]. So the entry is readable
+//! before it is durable.
+
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::job::{Batch, Job, OnFailure};
+use crate::entry::{Body, Entry, EntryId};
+use crate::error::StorageError;
+use crate::memory::cache::{Cache, CachedEntry};
+use crate::memory::index::{BodyPosition, Index};
+use crate::options::Options;
+use crate::segment::Segment;
+use crate::segment::format::{Position, RecordKind};
+
+/// The first and last entries of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogState {
+    /// The *purge point*: the last entry that was removed from the beginning of the log.
+    pub last_purged: Option<EntryId>,
+    /// The last entry, or the purge point if the log is empty.
+    pub last: Option<EntryId>,
+    /// The last durable entry, or the purge point if no later entry is durable.
+    pub durable: Option<EntryId>,
+}
+
+/// An imported body that is not durable yet.
+pub struct QueuedImport {
+    pub serial: u64,
+    pub body: Bytes,
+}
+
+/// The state of the log in memory. [`Shared`](super::Shared) holds it under one lock.
+pub struct Memory {
+    pub index: Index,
+    pub cache: Cache,
+    /// Imported bodies that are still queued, by log index.
+    pub imports: BTreeMap<u64, QueuedImport>,
+    /// All segments, by sequence number.
+    pub segments: BTreeMap<u32, Arc<Segment>>,
+    /// The segments whose files somebody had deleted, replaced or truncated by the time the writer finished (*sealed*)
+    /// them. Each has words for a message, such as "was deleted". The next start would not find their content.
+    pub lost_before_seal: BTreeMap<u32, &'static str>,
+    /// Sequence number of the active segment, to which the writer appends.
+    pub active: u32,
+    /// The segment in which the current batch began. The index learns the positions of a batch only when the whole
+    /// batch is durable. So this segment and later ones may hold records that the index does not know yet.
+    pub batch_segment: u32,
+    /// Free bytes of the active segment.
+    pub active_free_bytes: u64,
+    /// Names of the *spares*: preallocated files for future segments, which are the reserve for a full disk.
+    pub spares: Vec<String>,
+    /// The number of spares that the writer has taken from `spares`, and is turning into segments. They still count as
+    /// free space of the log.
+    pub segments_in_progress: u64,
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
+    /// half-made spare count neither as free on the disk nor as a spare, so [`crate::space`] corrects for them by this.
+    pub free_before_spare: Option<u64>,
+    /// The last vote, which may not be durable yet.
+    pub vote: Option<Bytes>,
+    /// The committed point as Raft has reported it. It may be ahead of the durable entries.
+    pub committed: Option<EntryId>,
+    /// All entries below this index are durable.
+    pub durable_next: u64,
+    /// The error that has closed the log for writing.
+    pub failed: Option<Arc<StorageError>>,
+    pub on_failure: Vec<OnFailure>,
+    /// The writer waits for work without a time limit. So whoever changes `committed` must wake it for the next mark.
+    pub is_writer_idle: bool,
+    pub(super) queue: Vec<Job>,
+    /// The serial that was given out last. Serials are only tested for equality, so the initial value does not matter.
+    last_serial: u64,
+    /// The last clone of the log was dropped.
+    pub(super) closing: bool,
+    /// `committed` has changed since the writer last fetched work, so a mark may be needed.
+    pub(super) is_committed_changed: bool,
+}
+
+impl Memory {
+    pub fn new(index: Index, segments: BTreeMap<u32, Arc<Segment>>, active: u32, options: &Options) -> Memory {
+        Memory {
+            durable_next: index.next(),
+            index,
+            cache: Cache::new(options.cache_bytes),
+            imports: BTreeMap::new(),
+            segments,
+            lost_before_seal: BTreeMap::new(),
+            active,
+            batch_segment: active,
+            active_free_bytes: 0,
+            segments_in_progress: 0,
+            free_before_spare: None,
+            spares: Vec::new(),
+            vote: None,
+            committed: None,
+            failed: None,
+            on_failure: Vec::new(),
+            queue: Vec::new(),
+            last_serial: 1,
+            is_writer_idle: false,
+            closing: false,
+            is_committed_changed: false,
+        }
+    }
+
+    pub fn push(&mut self, job: Job) {
+        self.queue.push(job);
+    }
+
+    /// Queue the next entry of the log. It is readable at once. The caller has checked that an absent body is empty.
+    pub fn append(&mut self, entry: Entry) {
+        let position = Position::unwritten(&entry);
+        let Entry { id, command, body } = entry;
+        let body = match body {
+            Body::Bytes(body) => body,
+            Body::Absent(_) => Bytes::new(),
+        };
+        self.index.push(id, position);
+        let serial = self.cache_entry(id, &command, &body);
+        self.push(Job::Entry { id, serial, command, body });
+    }
+
+    /// Queue an intact copy of a damaged entry. It is readable at once. A copy without its body is ignored.
+    pub fn repair(&mut self, entry: Entry) {
+        let Entry { id, command, body: Body::Bytes(body) } = entry else { return };
+        let serial = self.cache_entry(id, &command, &body);
+        self.push(Job::Repair { id, serial, command, body });
+    }
+
+    /// Put a queued entry into the cache. Returns its serial.
+    fn cache_entry(&mut self, id: EntryId, command: &Bytes, body: &Bytes) -> u64 {
+        let serial = self.new_serial();
+        let cached = CachedEntry { serial, command: command.clone(), body: body.clone(), durable: false };
+        self.cache.insert(id.index, cached);
+        serial
+    }
+
+    /// Queue a body without its entry. It is readable at once.
+    pub fn import(&mut self, index: u64, body: Bytes) {
+        let serial = self.new_serial();
+        // The default position means that the record is not written yet.
+        let position = Position { body_bytes: body.len() as u32, ..Position::default() };
+        self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
+        self.imports.insert(index, QueuedImport { serial, body: body.clone() });
+        self.push(Job::Import { index, serial, body });
+    }
+
+    fn new_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+
+    pub fn state(&self) -> LogState {
+        LogState { last_purged: self.index.purged, last: self.index.last(), durable: self.durable() }
+    }
+
+    /// The last durable entry, or the purge point if no later entry is durable.
+    pub fn durable(&self) -> Option<EntryId> {
+        self.durable_next.checked_sub(1).and_then(|index| self.index.id(index)).or(self.index.purged)
+    }
+
+    /// The committed point, but at most the last durable entry.
+    pub fn durable_committed(&self) -> Option<EntryId> {
+        let committed = self.committed?;
+        let durable = self.durable()?;
+        Some(if durable.index < committed.index { durable } else { committed })
+    }
+
+    pub fn set_committed(&mut self, committed: Option<EntryId>) {
+        self.is_committed_changed |= self.committed != committed;
+        self.committed = committed;
+    }
+
+    /// Remove the entries from `next` on, and queue the record of that.
+    pub fn truncate(&mut self, next: u64) {
+        self.index.truncate(next);
+        self.cache.remove_from(next);
+        self.durable_next = self.durable_next.min(next);
+        // If the committed point stayed among the removed entries, the entries that replace them would seem committed.
+        if self.committed.is_some_and(|committed| committed.index >= next) {
+            self.set_committed(self.index.last());
+        }
+        self.queue.push(Job::Truncate { last: self.index.last() });
+    }
+
+    pub(super) fn take_batch(&mut self) -> Batch {
+        self.is_committed_changed = false;
+        Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
+    }
+
+    /// Take all queued jobs after a failure, when nothing will be written.
+    pub fn drain(&mut self) -> Vec<Job> {
+        std::mem::take(&mut self.queue)
+    }
+}
