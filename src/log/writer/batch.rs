@@ -1,0 +1,116 @@
+//! The steps of one batch: stage its records, flush them to the file, sync the file, and complete its jobs.
+//!
+//! The callbacks report success only after the sync. A mark that is written without a batch is only staged and flushed,
+//! because nobody waits for it.
+
+use keelfs_base::bugs::{self, Bug};
+
+use super::Writer;
+use super::completion::{Completion, complete_entry, complete_import};
+use crate::entry::EntryId;
+use crate::error::StorageError;
+use crate::memory::queue::{Batch, Job, SYNC_TIMING};
+
+impl Writer {
+    /// Write and sync a batch, and call its callbacks. False if it has failed, and the log with it.
+    pub(super) fn write_batch(&mut self, batch: Batch) -> bool {
+        // A deliberate bug that the tests must find: a vote is acknowledged without a sync, so a crash can lose it.
+        let skips_sync = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
+
+        let mut completions = Vec::with_capacity(batch.jobs.len());
+        let mut jobs = batch.jobs.into_iter();
+        while let Some(job) = jobs.next() {
+            match self.put_job(job) {
+                Ok(completion) => completions.extend(completion),
+                Err(error) => {
+                    self.fail(error, completions, jobs.collect());
+                    return false;
+                }
+            }
+        }
+
+        let finished = if skips_sync { self.flush() } else { self.finish_batch(batch.committed) };
+        if let Err(error) = finished {
+            self.fail(error, completions, Vec::new());
+            return false;
+        }
+        self.complete(completions);
+        true
+    }
+
+    /// Make the staged records durable, together with a mark if the last committed entry has changed.
+    fn finish_batch(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
+        if committed != self.recorded.committed {
+            self.put_mark(committed)?;
+        }
+        self.flush()?;
+        let unsynced = self.synced..self.end;
+        if !unsynced.is_empty() {
+            self.zeros.write_ahead(&self.segment, unsynced)?;
+        }
+        self.sync()
+    }
+
+    /// Write a mark, unless the records already say how far the log is durable and committed. The mark is not synced:
+    /// if a crash loses it, no acknowledged data is lost, only the proof that the last batch was durable.
+    pub(super) fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
+        if self.has_unproven_sync() || committed != self.recorded.committed {
+            self.put_mark(committed)?;
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Write the staged records to the file, without a sync. They end at `self.end`.
+    pub(super) fn flush(&mut self) -> Result<(), StorageError> {
+        let mut slices = self.staged.slices();
+        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        if bytes > 0 {
+            let from = self.end - bytes as u64;
+            self.segment.file.write_at(from, &mut slices).map_err(|e| self.segment.io("write", e))?;
+            // The header of each record that was just written contains `synced`, and so proves the last sync.
+            self.proven = self.synced;
+        }
+        drop(slices);
+        self.staged.clear();
+        Ok(())
+    }
+
+    /// Make the flushed records durable.
+    pub(super) fn sync(&mut self) -> Result<(), StorageError> {
+        if self.synced >= self.end {
+            return Ok(());
+        }
+        // A deliberate bug that the tests must find skips the sync, so a crash can lose acknowledged entries.
+        if !bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
+            let _timer = self.shared.syncs.begin(SYNC_TIMING);
+            self.segment.file.sync_data().map_err(|e| self.segment.io("sync", e))?;
+        }
+        self.synced = self.end;
+        Ok(())
+    }
+
+    /// After the sync: enter the positions of the records in the index, then call the callbacks without the lock.
+    fn complete(&mut self, completions: Vec<Completion>) {
+        let mut memory = self.shared.memory.lock();
+        let mut callbacks = Vec::new();
+        for completion in completions {
+            match completion {
+                Completion::Entry { index, serial, position } => complete_entry(&mut memory, index, serial, position),
+                Completion::Import { index, serial, position } => complete_import(&mut memory, index, serial, position),
+                Completion::Done(done) => callbacks.push(done),
+            }
+        }
+        // Entries stay in the cache at least until they are durable, so it may be over its limit.
+        memory.cache.evict();
+        memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
+        // The index now knows all written records, and the next batch begins in this segment. A reclaim may remove only
+        // older segments, because it learns from the index which records are needed.
+        memory.batch_segment = self.segment.header.sequence;
+        drop(memory);
+
+        for done in callbacks {
+            done(Ok(()));
+        }
+    }
+}

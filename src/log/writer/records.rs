@@ -1,0 +1,120 @@
+//! Which record a job becomes, and where that record is placed in the active segment.
+//!
+//! Records are only *staged* here: encoded in memory for the next flush. A record must leave space for the Seal record
+//! and the trailer, with which a full segment ends. If it would not, the writer first continues in a new segment.
+
+use bytes::Bytes;
+
+use super::Writer;
+use super::completion::Completion;
+use crate::entry::EntryId;
+use crate::error::StorageError;
+use crate::memory::queue::Job;
+use crate::segment::format::{
+    HEADER_BYTES, KEEPS_NOTHING, NO_ID, Position, ROW_BYTES, RecordHeader, RecordKind, SealRow, encode_id,
+};
+
+impl Writer {
+    /// Stage the record of a job. Returns what remains to be done after the sync, if anything.
+    pub(super) fn put_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
+        match job {
+            Job::Entry { id, serial, command, body } => {
+                let position = self.put(RecordKind::Entry, id, &command, &body)?;
+                self.recorded.last = Some(id);
+                Ok(Some(Completion::Entry { index: id.index, serial, position }))
+            }
+            Job::Import { index, serial, body } => {
+                let position = self.put(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
+                Ok(Some(Completion::Import { index, serial, position }))
+            }
+            Job::Repair { id, serial, command, body } => {
+                let position = self.put(RecordKind::Repair, id, &command, &body)?;
+                Ok(Some(Completion::Entry { index: id.index, serial, position }))
+            }
+            Job::Vote(vote) => {
+                self.put(RecordKind::Vote, NO_ID, &vote, &Bytes::new())?;
+                self.recorded.vote = Some(vote);
+                Ok(None)
+            }
+            Job::Truncate { last } => {
+                // `last` is stored twice: as the record's data, and as its id. Recovery needs the id for a sealed
+                // segment, where it reads only the table of contents, which has the ids of records but not their data.
+                let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
+                self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
+                self.recorded.last = last;
+                Ok(None)
+            }
+            Job::Purge { upto } => {
+                self.put(RecordKind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
+                self.recorded.purged = Some(upto);
+                // If the purge leaves no entry, the log continues after `upto`.
+                if self.recorded.last.is_none_or(|last| last.index <= upto.index) {
+                    self.recorded.last = Some(upto);
+                }
+                Ok(None)
+            }
+            Job::Done(done) => Ok(Some(Completion::Done(done))),
+        }
+    }
+
+    pub(super) fn put_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
+        self.put(RecordKind::Mark, NO_ID, &encode_id(committed), &Bytes::new())?;
+        self.recorded.committed = committed;
+        Ok(())
+    }
+
+    /// Stage one record. If the segment is full, continue in the next one. A record that is no entry has its data in
+    /// `command`.
+    fn put(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
+        if !self.fits(&self.next_position(command, body)) {
+            self.roll_over()?;
+        }
+        let position = self.next_position(command, body);
+        if !self.fits(&position) {
+            return Err(self.segment.io("write", std::io::Error::other("the record is larger than a segment")));
+        }
+
+        self.stage(kind, id, position, command, body);
+        if kind.has_seal_row() {
+            let row = SealRow { kind, id, position };
+            self.segment.bounds.add(&row);
+            self.rows.push(row);
+        }
+        Ok(position)
+    }
+
+    /// The position that a record with this content would get at the end of the segment.
+    pub(super) fn next_position(&self, command: &[u8], body: &Bytes) -> Position {
+        Position {
+            segment: self.segment.header.sequence,
+            offset: self.end as u32,
+            command_bytes: command.len() as u32,
+            body_bytes: body.len() as u32,
+        }
+    }
+
+    /// Whether there is space for this record, and for the Seal record and the trailer after it.
+    fn fits(&self, position: &Position) -> bool {
+        // The Seal record needs the rows so far, and possibly one more for this record.
+        let seal_bytes = HEADER_BYTES + (self.rows.len() + 1) * ROW_BYTES;
+        let seal_end = (position.end() + seal_bytes as u64).next_multiple_of(HEADER_BYTES as u64);
+        let trailer_end = seal_end + HEADER_BYTES as u64;
+        trailer_end <= self.segment.header.bytes
+    }
+
+    /// Encode a record for the next flush. The caller has made sure that it fits.
+    pub(super) fn stage(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
+        self.controls += kind.is_control() as u32;
+        let record = RecordHeader {
+            kind,
+            id,
+            durable: self.synced as u32,
+            controls: self.controls,
+            command_bytes: position.command_bytes,
+            body_bytes: position.body_bytes,
+            command_crc: crc32c::crc32c(command),
+        };
+        self.staged.push(&self.segment.header, &position, &record, command, body);
+        self.end = position.end();
+    }
+}

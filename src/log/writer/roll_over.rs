@@ -1,0 +1,83 @@
+//! How the writer leaves a full segment for the next one.
+//!
+//! It *seals* the full segment: it appends a Seal record, which is a table of contents, and writes a *trailer* at the
+//! end of the file, which points to that record. The next segment begins with a State record, which repeats the vote,
+//! and the last purged, committed and appended entry.
+
+use bytes::Bytes;
+use std::io::IoSlice;
+
+use super::Writer;
+use super::create::create_segment;
+use super::zeros::Zeros;
+use crate::error::StorageError;
+use crate::segment::format::{HEADER_BYTES, NO_ID, ROW_BYTES, RecordKind};
+
+impl Writer {
+    /// Seal this segment and continue in the next one, which is written only after all of this one is durable.
+    pub(super) fn roll_over(&mut self) -> Result<(), StorageError> {
+        self.seal()?;
+        self.begin_next_segment()
+    }
+
+    /// Write the staged records, the Seal record and the trailer, and sync the segment.
+    fn seal(&mut self) -> Result<(), StorageError> {
+        self.flush()?;
+
+        let seal_offset = self.end as u32;
+        let mut encoded_rows = Vec::with_capacity(self.rows.len() * ROW_BYTES);
+        for row in self.rows.drain(..) {
+            row.encode(&mut encoded_rows);
+        }
+        let position = self.next_position(&encoded_rows, &Bytes::new());
+        self.stage(RecordKind::Seal, NO_ID, position, &encoded_rows, &Bytes::new());
+        self.flush()?;
+
+        // Somebody may have deleted, replaced or truncated the file; `loss` then says which. Check now, because writing
+        // the trailer restores the length of the file, and would hide a truncation. A failed check counts as no loss.
+        let loss = self.segment.loss().unwrap_or_default();
+
+        let trailer = self.segment.header.trailer(seal_offset);
+        let trailer_at = self.segment.header.bytes - HEADER_BYTES as u64;
+        let written = self.segment.file.write_at(trailer_at, &mut [IoSlice::new(&trailer)]);
+        written.map_err(|e| self.segment.io("write", e))?;
+        self.sync()?;
+
+        if let Some(loss) = loss {
+            // Keep the file open, because its descriptor may be the only way to the data.
+            self.shared.memory.lock().lost_before_seal.insert(self.segment.header.sequence, loss);
+        } else {
+            // Close the file. Readers open it again by its name.
+            self.segment.release();
+        }
+        Ok(())
+    }
+
+    /// Create the next segment, and make it the active one.
+    fn begin_next_segment(&mut self) -> Result<(), StorageError> {
+        // A spare is a preallocated file. If there is none, the guard keeps other threads from spending the disk's last
+        // free bytes on a new spare while this segment is allocated.
+        let (spare, allocation_guard) = self.shared.take_spare();
+        let uses_spare = spare.is_some();
+        let sequence = self.segment.header.sequence + 1;
+        let (segment, end) = create_segment(&*self.shared.disk, &self.shared.options, spare, sequence, &self.recorded)?;
+        drop(allocation_guard);
+
+        let mut memory = self.shared.memory.lock();
+        memory.active = sequence;
+        memory.active_free_bytes = segment.free_bytes(end, 0);
+        if uses_spare {
+            memory.segments_in_progress -= 1;
+        }
+        memory.segments.insert(sequence, segment.clone());
+
+        // The new segment holds only its State record, which is a control record and is durable.
+        self.segment = segment;
+        self.end = end;
+        self.synced = end;
+        self.proven = end;
+        self.controls = 1;
+        self.zeros = Zeros::default();
+        Ok(())
+    }
+}
