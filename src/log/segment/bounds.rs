@@ -1,0 +1,56 @@
+//! Which entries a segment holds or truncates.
+//!
+//! These bounds order the removal of segments. For example, segment 7 holds entry 42, and segment 8 truncates the log
+//! from 42 on. If segment 8 were removed before segment 7, a restart would find entry 42 again.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::format::{RecordKind, SealRow};
+
+/// The highest entry in a segment, and the lowest index from which a record in the segment truncates the Raft log.
+pub struct IndexBounds {
+    /// One more than the highest index of an entry; 0 without entries.
+    entries_end: AtomicU64,
+    /// The lowest truncated index; `u64::MAX` without a truncation.
+    truncated_from: AtomicU64,
+}
+
+impl Default for IndexBounds {
+    fn default() -> IndexBounds {
+        IndexBounds { entries_end: AtomicU64::new(0), truncated_from: AtomicU64::new(u64::MAX) }
+    }
+}
+
+impl IndexBounds {
+    /// Widen the bounds for a record of the segment.
+    pub fn add(&self, row: &SealRow) {
+        // The row of a truncation names the last entry that stays, so `next` is the first truncated index. If no entry
+        // stays, the row has the index `u64::MAX`, which wraps to 0.
+        let next = row.id.index.wrapping_add(1);
+        match row.kind {
+            RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
+            RecordKind::Entry | RecordKind::Repair => self.entries_end.fetch_max(next, Ordering::Relaxed),
+            _ => return,
+        };
+    }
+
+    pub fn entries_end(&self) -> u64 {
+        self.entries_end.load(Ordering::Relaxed)
+    }
+
+    /// Whether the segment has neither entries nor truncations.
+    pub fn is_empty(&self) -> bool {
+        self.entries_end() == 0 && !self.truncates()
+    }
+
+    /// Whether the segment has a truncation.
+    pub fn truncates(&self) -> bool {
+        self.truncates_below(u64::MAX)
+    }
+
+    /// Whether the segment truncates from an index below `older_end`. The caller passes the highest
+    /// [`entries_end`](Self::entries_end) of some older segments, to learn whether the truncation may affect them.
+    pub fn truncates_below(&self, older_end: u64) -> bool {
+        self.truncated_from.load(Ordering::Relaxed) < older_end
+    }
+}

@@ -1,0 +1,184 @@
+//! Verified reads of the records of a segment.
+//!
+//! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
+//! fetches the record's *head* (its header and its table of checksums) and the 16 KiB block with those bytes. It checks
+//! that the head is intact and belongs to the expected entry, and that the block matches its checksum. A mismatch is
+//! [`StorageError::Damaged`], and so is a part of a record that the disk cannot read: a peer can repair both.
+
+use bytes::Bytes;
+use keelfs_base::limits::BODY_CHECKSUM_BYTES;
+
+use super::Segment;
+use super::format::{LARGE_BODY_BYTES, Position, RecordHeader, RecordKind, corrupt_block, decode_record};
+use crate::entry::EntryId;
+use crate::error::StorageError;
+
+impl Segment {
+    /// The command of the record at `position`, and its body if `with_body` is set (else empty). Verifies both, and
+    /// that the record has this kind and id.
+    pub fn read_record(
+        &self,
+        position: &Position,
+        kind: RecordKind,
+        id: EntryId,
+        with_body: bool,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let to = if with_body { position.body_end() } else { position.command_at() + position.command_bytes as u64 };
+        let buffer = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, to)?);
+
+        let head = &buffer[..position.head_bytes()];
+        let header = self.check_head(position, head, kind, id.index)?;
+        // Of the id, `check_head` has compared only the index, because an import has no more than that. An entry must
+        // also have the expected term and node.
+        if kind == RecordKind::Entry && header.id != id {
+            return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
+        }
+
+        let command = buffer.slice(position.command_in_record());
+        self.check_command(position, &header, &command, id.index)?;
+        if !with_body {
+            return Ok((command, Bytes::new()));
+        }
+
+        let body = buffer.slice(position.body_in_record()..);
+        self.check_blocks(position, head, 0, &body, id.index)?;
+        Ok((command, body))
+    }
+
+    /// Bytes `from..to` of the body of the record at `position`, verified.
+    pub fn read_body(
+        &self,
+        position: &Position,
+        kind: RecordKind,
+        index: u64,
+        from: u32,
+        to: u32,
+    ) -> Result<Bytes, StorageError> {
+        // Each checksum covers a block, so the range is widened to whole blocks.
+        let first_block = from as usize / BODY_CHECKSUM_BYTES;
+        let start = first_block * BODY_CHECKSUM_BYTES;
+        let stop = (to as usize).next_multiple_of(BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
+        let (head, blocks) = if position.body_bytes < LARGE_BODY_BYTES {
+            self.read_small_body(position, index, start, stop)?
+        } else {
+            self.read_large_body(position, index, start, stop)?
+        };
+
+        self.check_head(position, &head, kind, index)?;
+        self.check_blocks(position, &head, first_block, &blocks, index)?;
+        Ok(blocks.slice(from as usize - start..to as usize - start))
+    }
+
+    /// The head of a record and bytes `start..stop` of its small body, with one read. Not verified.
+    fn read_small_body(
+        &self,
+        position: &Position,
+        index: u64,
+        start: usize,
+        stop: usize,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let to = position.body_at() + stop as u64;
+        let buffer = Bytes::from(self.read_record_bytes(index, position.offset as u64, to)?);
+        let head = buffer.slice(..position.head_bytes());
+        let body_start = position.body_in_record();
+        Ok((head, buffer.slice(body_start + start..body_start + stop)))
+    }
+
+    /// The head of a record and bytes `start..stop` of its large body, with one read each. Not verified.
+    fn read_large_body(
+        &self,
+        position: &Position,
+        index: u64,
+        start: usize,
+        stop: usize,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
+        let body_at = position.body_at();
+        let blocks = self.read_record_bytes(index, body_at + start as u64, body_at + stop as u64)?;
+        Ok((head.into(), blocks.into()))
+    }
+
+    /// Header and checksum table of the record at `position`, verified.
+    pub fn read_head(&self, position: &Position, kind: RecordKind, index: u64) -> Result<Vec<u8>, StorageError> {
+        let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
+        self.check_head(position, &head, kind, index)?;
+        Ok(head)
+    }
+
+    /// The checksum of the command according to the head of the record at `position`.
+    pub fn command_crc(&self, position: &Position, head: &[u8]) -> Option<u32> {
+        decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
+    }
+
+    /// Like [`read`](Self::read), for a record of this index: a part that the disk cannot read is reported as damage.
+    fn read_record_bytes(&self, index: u64, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
+        self.read(from, to).map_err(|error| self.unreadable_as_damage(index, from, error))
+    }
+
+    /// Verify the head, the command and the body of a whole record.
+    pub(super) fn check_record(
+        &self,
+        position: &Position,
+        kind: RecordKind,
+        index: u64,
+        record: &[u8],
+    ) -> Result<(), StorageError> {
+        let head = &record[..position.head_bytes()];
+        let header = self.check_head(position, head, kind, index)?;
+        self.check_command(position, &header, &record[position.command_in_record()], index)?;
+        self.check_blocks(position, head, 0, &record[position.body_in_record()..], index)
+    }
+
+    /// Verify a head, and that it has the expected kind, index and lengths. A Repair record is the intact copy of a
+    /// damaged entry, so it is accepted in place of an entry.
+    fn check_head(
+        &self,
+        position: &Position,
+        head: &[u8],
+        kind: RecordKind,
+        index: u64,
+    ) -> Result<RecordHeader, StorageError> {
+        let header = decode_record(&self.header, position.offset, head).ok_or_else(|| {
+            self.damaged(position.offset as u64, Some(index), "checksum mismatch in the record header")
+        })?;
+
+        let has_kind = header.kind == kind || (header.kind == RecordKind::Repair && kind == RecordKind::Entry);
+        let has_lengths = header.command_bytes == position.command_bytes && header.body_bytes == position.body_bytes;
+        if has_kind && has_lengths && header.id.index == index {
+            Ok(header)
+        } else {
+            Err(self.damaged(position.offset as u64, Some(index), "record of another entry"))
+        }
+    }
+
+    fn check_command(
+        &self,
+        position: &Position,
+        header: &RecordHeader,
+        command: &[u8],
+        index: u64,
+    ) -> Result<(), StorageError> {
+        if crc32c::crc32c(command) != header.command_crc {
+            return Err(self.damaged(position.command_at(), Some(index), "checksum mismatch in the command"));
+        }
+        Ok(())
+    }
+
+    /// Verify blocks of a body, from block number `first` on, against the checksums in `head`.
+    fn check_blocks(
+        &self,
+        position: &Position,
+        head: &[u8],
+        first: usize,
+        blocks: &[u8],
+        index: u64,
+    ) -> Result<(), StorageError> {
+        match corrupt_block(head, first, blocks) {
+            None => Ok(()),
+            Some(block) => {
+                let offset = position.body_at() + (block * BODY_CHECKSUM_BYTES) as u64;
+                Err(self.damaged(offset, Some(index), "checksum mismatch in the body"))
+            }
+        }
+    }
+}
