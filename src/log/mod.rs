@@ -25,8 +25,9 @@
 //! | 3 | `segment` | the bytes of a segment file, and verified reads of its records |
 //! | 4 | `memory` `space` | the index, recent entries, the queue of the writer, and the reserve on the disk |
 //! | 5 | `snapshots` `sidecar` | the other files of a log: Raft snapshots, and small sidecar files |
-//! | 6 | `writer` `read` | appending and reading |
+//! | 6 | `writer` `read` `changes` | appending and reading; the calls that queue a change |
 //! | 7 | `recovery` `maintenance` | opening after a crash; freeing space and repairing damage |
+//! | 8 | `open` | the ways to open a log, and the start of its writer |
 //!
 //! # Decisions
 //!
@@ -53,8 +54,10 @@ pub mod disk;
 mod maintenance;
 mod memory;
 
+mod changes;
 mod entry;
 mod error;
+mod open;
 mod options;
 mod read;
 mod recovery;
@@ -67,14 +70,15 @@ mod space;
 mod tests;
 mod writer;
 
-use std::path::Path;
+use bytes::Bytes;
+use keelfs_base::telemetry::timings::Timings;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use tracing::subscriber::NoSubscriber;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
+use memory::queue::Shared;
+use writer::Writer;
 
 pub use disk::lock::DirectoryLock;
 pub use disk::simulated;
@@ -91,12 +95,6 @@ pub use space::FreeSpace;
 // Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {FreeSpace as Room, disk::read_only as untouched};
-
-use disk::read_only::ReadOnlyDisk;
-use disk::{Disk, RealDisk};
-use keelfs_base::telemetry::timings::Timings;
-use memory::queue::{Job, Memory, Shared};
-use writer::{Tail, Writer};
 
 /// Longest vote, in bytes.
 pub const VOTE_BYTES_MAX: usize = 1024;
@@ -148,130 +146,10 @@ impl Drop for Runner {
 }
 
 impl Log {
-    /// Open the log in `dir`, or create it. The caller must hold the lock of the directory.
-    ///
-    /// A *torn write* is an unacknowledged write at the end of the log that a crash has interrupted. It is cut off, and
-    /// a copy of it is kept. Damage to acknowledged records is an error. Opening verifies only the last bodies of the
-    /// log, which may be torn because no later record proves that they were synced.
-    pub fn open(dir: &Path) -> Result<Log, StorageError> {
-        Log::open_with_peers(dir, &|_| Vec::new())
-    }
-
-    /// Like [`Log::open`]. Damaged entries that no snapshot covers are fetched from other nodes with `fetch`.
-    pub fn open_with_peers(dir: &Path, fetch: &FetchEntries) -> Result<Log, StorageError> {
-        let io = |source| StorageError::Io { operation: "open", file: dir.display().to_string(), source };
-        Log::open_with_peers_on(Arc::new(RealDisk::open(dir).map_err(io)?), Options::default(), fetch)
-    }
-
-    /// [`Log::open`] on any disk.
-    pub fn open_on(disk: Arc<dyn Disk>, options: Options) -> Result<Log, StorageError> {
-        Log::open_with_peers_on(disk, options, &|_| Vec::new())
-    }
-
-    /// [`Log::open_with_peers`] on any disk.
-    pub fn open_with_peers_on(
-        disk: Arc<dyn Disk>,
-        options: Options,
-        fetch: &FetchEntries,
-    ) -> Result<Log, StorageError> {
-        let (memory, tail) = recovery::recover(&*disk, &options, fetch)?;
-        Log::start(disk, options, memory, tail)
-    }
-
-    /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
-    pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
-        let disk = Arc::new(disk);
-        // Recovery saves a torn write in a file whose name is the position of that write. Such copies from earlier
-        // starts may exist already, so only a change of the highest position shows that this recovery has cut one off.
-        let newest_torn_copy =
-            || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
-        let copy_before = newest_torn_copy();
-
-        // Recovery logs the repairs that it makes. On this disk they change no file, so those messages are suppressed.
-        let log = tracing::subscriber::with_default(NoSubscriber::new(), || Log::open_on(disk.clone(), options))?;
-        let ends_in_torn_write = newest_torn_copy() != copy_before;
-        Ok((log, ends_in_torn_write))
-    }
-
-    /// Open what is left of a log that is too damaged to be opened, only to read it. Also returns the damage.
-    pub fn salvage(disk: ReadOnlyDisk, options: Options) -> Result<(Log, Vec<StorageError>), StorageError> {
-        let mut damage = Vec::new();
-        let (memory, tail) = recovery::salvage(&disk, &options, &mut damage)?;
-        Ok((Log::start(Arc::new(disk), options, memory, tail)?, damage))
-    }
-
-    /// Start the writer of a recovered log. `tail` is the place in the last segment where the writer continues.
-    fn start(disk: Arc<dyn Disk>, options: Options, memory: Memory, tail: Tail) -> Result<Log, StorageError> {
-        let threading = options.threading;
-        let shared = Arc::new(Shared::new(disk, options, memory));
-        let writer = Writer::new(shared.clone(), tail);
-        let (thread, pumped) = match threading {
-            Threading::Pumped => (None, Some(writer)),
-            Threading::Own => (Some(spawn_writer(writer, &shared)?), None),
-        };
-        let runner = Runner {
-            shared: shared.clone(),
-            thread,
-            pumped: Mutex::new(pumped),
-            snapshot_lock: Mutex::new(()),
-            newest_snapshot: Mutex::new(None),
-            reclaim_lock: Mutex::new(()),
-            replenish_lock: Mutex::new(()),
-        };
-        Ok(Log { shared, runner: Arc::new(runner) })
-    }
-
     /// Run the writer once, if the owner runs it ([`Threading::Pumped`]). False if there was no work, or the log has
     /// failed.
     pub fn pump(&self) -> bool {
         self.runner.pumped.lock().as_mut().is_some_and(Writer::pump)
-    }
-
-    /// Queue entries that continue the log. They are readable at once. The writer thread calls `done`, in order, when
-    /// they are durable. If the first index exists already, the log is truncated before it.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) {
-        self.shared.submit(done, |memory| {
-            self.check_entries(memory, &entries)?;
-            if let Some(first) = entries.first().filter(|first| first.id.index < memory.index.next()) {
-                memory.truncate(first.id.index);
-            }
-            for entry in entries {
-                memory.append(entry);
-            }
-            Ok(())
-        });
-    }
-
-    /// An error unless the entries are consecutive, begin within the log or right after it, and fit in a segment.
-    fn check_entries(&self, memory: &Memory, entries: &[Entry]) -> Result<(), StorageError> {
-        let Some(first) = entries.first() else { return Ok(()) };
-        let next = memory.index.next();
-        let continues_log = (memory.index.first()..=next).contains(&first.id.index);
-        for (entry, index) in entries.iter().zip(first.id.index..) {
-            if !continues_log || entry.id.index != index {
-                return Err(self.shared.invalid_call(format!("entry {}, but {next} is next", entry.id.index)));
-            }
-            match &entry.body {
-                Body::Bytes(body) => self.shared.check_size("an entry", entry.command.len(), body.len())?,
-                // `Absent` gives only the length of a body. The writer needs the bytes, unless the body is empty.
-                Body::Absent(0) => self.shared.check_size("an entry", entry.command.len(), 0)?,
-                Body::Absent(_) => return Err(self.shared.invalid_call(format!("entry {index} has no body"))),
-            }
-        }
-        Ok(())
-    }
-
-    /// Record a vote: opaque bytes, at most 1 KiB. Ordered with the appends; `done` is called when it is durable.
-    pub fn save_vote(&self, vote: Bytes, done: Done) {
-        self.shared.submit(done, |memory| {
-            if vote.len() > VOTE_BYTES_MAX {
-                let why = format!("a vote of {} bytes, at most {VOTE_BYTES_MAX} are allowed", vote.len());
-                return Err(self.shared.invalid_call(why));
-            }
-            memory.vote = Some(vote.clone());
-            memory.push(Job::Vote(vote));
-            Ok(())
-        });
     }
 
     /// The last vote that was saved. It may not be durable yet.
@@ -279,77 +157,9 @@ impl Log {
         self.shared.memory.lock().vote.clone()
     }
 
-    /// Record how far the log is known to be committed; `None` if nothing is. Becomes durable with a later sync.
-    pub fn save_committed(&self, committed: Option<EntryId>) {
-        let mut memory = self.shared.memory.lock();
-        memory.set_committed(committed);
-        // A writer that is busy, or waits for its short delay, will read the new value by itself. That is the usual
-        // case, and a needless wake-up for each entry would take time from other work. Only an idle writer would sleep
-        // on until the next job.
-        if memory.is_writer_idle {
-            self.shared.wake();
-        }
-    }
-
     /// The last entry that is known to be committed, but at most the last durable one.
     pub fn committed(&self) -> Option<EntryId> {
         self.shared.memory.lock().durable_committed()
-    }
-
-    /// Remove all entries after `last`, or all if it is `None`. Ordered with the appends.
-    pub fn truncate_after(&self, last: Option<EntryId>, done: Done) {
-        self.shared.submit(done, |memory| {
-            let first_removed = last.map_or(0, |last| last.index + 1).max(memory.index.first());
-            if first_removed < memory.index.next() {
-                memory.truncate(first_removed);
-            }
-            Ok(())
-        });
-    }
-
-    /// Remove the entries up to and including `upto` from the Raft log. Their bodies stay until [`Log::reclaim`].
-    /// `upto` may be after the last entry, when a snapshot was installed: then the log is empty and continues after
-    /// `upto`.
-    ///
-    /// A snapshot from another node may contradict this log. For example:
-    ///
-    /// 1. This log ends with entry 42, and knows that 41 is committed.
-    /// 2. A new leader commits another entry 42, and later sends a snapshot up to entry 50.
-    /// 3. A plain purge up to 50 would keep this log's body 42, and files would read it in place of the committed body.
-    ///
-    /// So if the log does not hold the entry `upto`, all entries that are not known to be committed are truncated
-    /// first, together with their bodies.
-    pub fn purge(&self, upto: EntryId, done: Done) {
-        self.shared.submit(done, |memory| {
-            if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
-                return Ok(());
-            }
-
-            // `upto` can precede the first entry only after `begin_at`. Such a purge contradicts no entry of the log.
-            let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
-            if lacks_upto {
-                // Keep the entries that are both committed and durable.
-                let first_uncertain = memory.durable_committed().map_or(0, |committed| committed.index + 1);
-                let first_removed = first_uncertain.max(memory.index.first());
-                if first_removed < memory.index.next() {
-                    memory.truncate(first_removed);
-                }
-            }
-
-            memory.index.purge(upto);
-            // A snapshot covers the purged entries, so they count as durable.
-            memory.durable_next = memory.durable_next.max(upto.index + 1);
-            memory.push(Job::Purge { upto });
-            Ok(())
-        });
-    }
-
-    /// Let an empty log begin at this index. Only the storage tests of openraft write such logs.
-    #[doc(hidden)]
-    pub fn begin_at(&self, index: u64) {
-        let mut memory = self.shared.memory.lock();
-        memory.index.begin_at(index);
-        memory.durable_next = index;
     }
 
     /// Where the log begins and ends, and how far it is durable.
@@ -393,37 +203,6 @@ impl Log {
     /// Length of the body of this entry in bytes; `None` if [`Log::has_body`] is false.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         self.shared.body_length(index)
-    }
-
-    /// Store a body from a peer. It is readable at once. There are two uses: this node lacks the body of an entry that
-    /// is purged or soon will be, or its own copy of the body is damaged.
-    pub fn import_body(&self, index: u64, body: Bytes, done: Done) {
-        self.shared.submit(done, |memory| {
-            self.shared.check_size("a body", 0, body.len())?;
-            // An empty body counts as no body, so there is nothing to store.
-            if !body.is_empty() {
-                memory.import(index, body);
-            }
-            Ok(())
-        });
-    }
-
-    /// Run `change` on the log in memory, and block until everything that is queued by then is durable.
-    fn submit_and_wait(&self, change: impl FnOnce(&mut Memory)) -> Result<(), StorageError> {
-        let (send, receive) = std::sync::mpsc::channel();
-        let done: Done = Box::new(move |result| drop(send.send(result)));
-        self.shared.submit(done, |memory| {
-            change(memory);
-            Ok(())
-        });
-
-        // If the writer has no thread of its own, run it here, or the wait below would never end.
-        while self.pump() {}
-        match receive.recv() {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(error.duplicate()),
-            Err(_) => Err(self.shared.invalid_call("the log is closed".into())),
-        }
     }
 
     /// Bytes appended after entry `index`, which a restart would replay.
@@ -490,9 +269,4 @@ impl Log {
             }
         }
     }
-}
-
-fn spawn_writer(writer: Writer, shared: &Shared) -> Result<JoinHandle<()>, StorageError> {
-    let io = |source| StorageError::Io { operation: "start the writer of", file: shared.disk.path_of(""), source };
-    std::thread::Builder::new().name("log writer".into()).spawn(move || writer.run()).map_err(io)
 }
