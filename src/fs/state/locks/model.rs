@@ -8,7 +8,9 @@
 //! one. A `generation` is a fencing token. On a node, the tokens follow the log index ([`Locks::raise_tokens`]). These
 //! tests have no log, so the token of an inode is simply the number of its exclusive grants.
 
+use super::inode::Claimant;
 use super::*;
+use crate::{Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, Outcome, Refusal, Reply, SessionId};
 use LockMode::{Exclusive, Shared, Unlock};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

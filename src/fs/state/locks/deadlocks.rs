@@ -1,0 +1,45 @@
+//! The detection of deadlocks (`fcntl(2)`, EDEADLK): among POSIX owners, over all inodes, when a request is about to
+//! wait.
+//!
+//! The threads of a process are one owner, as on Linux. A [`Claimant`] is an owner together with its session. The queue
+//! keeps its order, so a request waits for earlier waiters as well as for holders. For example:
+//!
+//! 1. Process A holds the lock X, and process C holds the lock Y.
+//! 2. One thread of process B waits for X, and another one for Y.
+//! 3. A asks for Y. A would queue behind B, which waits for A, so the request is refused. Linux would let A wait,
+//!    because on Linux any waiter may get Y next, and so only the holder C counts.
+
+use super::inode::Claimant;
+use super::table::Locks;
+use crate::{Ino, LockHolder, LockOwner};
+use std::collections::BTreeSet;
+
+impl Locks {
+    /// Whether this request, if queued, would wait for its own owner through a chain of other owners. The search
+    /// follows only POSIX owners, because `flock(2)` detects no deadlocks.
+    pub(super) fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
+        let requester = Claimant::of(request);
+        let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
+        let mut seen: BTreeSet<Claimant> = pending.iter().copied().collect();
+        while let Some(claimant) = pending.pop() {
+            if claimant == requester {
+                return true;
+            }
+            if matches!(claimant.owner, LockOwner::Posix(_)) {
+                for blocker in self.blockers_of(claimant) {
+                    let is_new = seen.insert(blocker);
+                    if is_new {
+                        pending.push(blocker);
+                    }
+                }
+            }
+        }
+        false
+    }
+
+    /// The owners that block any request of this owner, over all inodes: the edges of the wait-for graph.
+    fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
+        let inodes = self.waits.range((claimant, Ino(0))..).take_while(move |(waiter, _)| *waiter == claimant);
+        inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(claimant))
+    }
+}

@@ -1,0 +1,64 @@
+//! How two locks or two ranges relate to each other.
+//!
+//! Ranges include their end. For example, 0 to 9 and 10 to 19 do not overlap, but are adjacent. There are two
+//! *families* of locks, which never conflict with each other: POSIX locks (`fcntl(2)`), and flocks (`flock(2)`).
+
+use crate::{LockHolder, LockMode, LockOwner, LockRange, SessionId};
+
+/// An owner within a session. Two owners of the same session conflict like owners of different sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Claimant {
+    pub session: SessionId,
+    pub owner: LockOwner,
+}
+
+impl Claimant {
+    pub fn of(lock: &LockHolder) -> Claimant {
+        Claimant { session: lock.session, owner: lock.owner }
+    }
+}
+
+/// Whether two locks cannot be held together: different owners of one family, overlapping ranges, at least one
+/// exclusive.
+pub fn conflicts(a: &LockHolder, b: &LockHolder) -> bool {
+    let exclusive = a.mode == LockMode::Exclusive || b.mode == LockMode::Exclusive;
+    exclusive && same_family(a.owner, b.owner) && !same_owner(a, b) && overlap(a.range, b.range)
+}
+
+pub(super) fn same_owner(a: &LockHolder, b: &LockHolder) -> bool {
+    Claimant::of(a) == Claimant::of(b)
+}
+
+fn same_family(a: LockOwner, b: LockOwner) -> bool {
+    matches!((a, b), (LockOwner::Posix(_), LockOwner::Posix(_)) | (LockOwner::Flock(_), LockOwner::Flock(_)))
+}
+
+pub(super) fn overlap(a: LockRange, b: LockRange) -> bool {
+    a.start <= b.end && b.start <= a.end
+}
+
+/// Whether two ranges overlap or are adjacent.
+pub(super) fn overlap_or_adjacent(a: LockRange, b: LockRange) -> bool {
+    a.start <= b.end.saturating_add(1) && b.start <= a.end.saturating_add(1)
+}
+
+pub(super) fn contains(outer: LockRange, inner: LockRange) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
+}
+
+/// The smallest range that contains both ranges.
+pub(super) fn hull(a: LockRange, b: LockRange) -> LockRange {
+    LockRange { start: a.start.min(b.start), end: a.end.max(b.end) }
+}
+
+/// What remains of `range` after `removed`, which overlaps it, is cut out: the part before and the part after, if any.
+pub(super) fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRange>; 2] {
+    let before = removed.start.checked_sub(1).filter(|end| range.start <= *end);
+    let after = removed.end.checked_add(1).filter(|start| *start <= range.end);
+    [before.map(|end| LockRange { start: range.start, end }), after.map(|start| LockRange { start, end: range.end })]
+}
+
+/// The key by which held locks are sorted (L2).
+pub(super) fn order(lock: &LockHolder) -> (u64, Claimant) {
+    (lock.range.start, Claimant::of(lock))
+}

@@ -1,0 +1,105 @@
+//! The queue of the requests that wait for a lock on one inode.
+//!
+//! A waiter is blocked by each conflicting held lock, and by each conflicting earlier waiter. For example, A holds a
+//! file exclusively. B waits for an exclusive lock, and then C for a shared one. When A unlocks, B gets its lock, and C
+//! waits for B.
+
+use super::held::{InodeLocks, is_replaced_by};
+use super::relations::{Claimant, conflicts, contains};
+use crate::{LockHolder, LockMode, LockOwner, LockRange};
+
+impl InodeLocks {
+    /// Append a request to the queue.
+    ///
+    /// An owner that holds a flock, and has to wait for the other mode, loses its lock meanwhile, as `flock(2)` allows.
+    /// Otherwise two owners of a shared flock that both ask for an exclusive one would wait for each other forever.
+    pub fn queue(&mut self, request: &LockHolder) {
+        if matches!(request.owner, LockOwner::Flock(_)) {
+            self.clear(request);
+        }
+        if !self.waiting.contains(request) {
+            self.waiting.push(*request);
+        }
+    }
+
+    /// Cancel all requests of this owner for exactly this range.
+    pub fn cancel(&mut self, claimant: Claimant, range: LockRange) {
+        self.waiting.retain(|waiter| Claimant::of(waiter) != claimant || waiter.range != range);
+    }
+
+    /// Whether this owner waits for exactly this range.
+    pub fn waits(&self, claimant: Claimant, range: LockRange) -> bool {
+        self.waiting.iter().any(|waiter| Claimant::of(waiter) == claimant && waiter.range == range)
+    }
+
+    /// Grant all requests that are not blocked, in order. Every change must end with this call, so that every remaining
+    /// waiter is blocked (L4).
+    pub fn grant_waiters(&mut self, next_token: u64) {
+        let mut position = 0;
+        while let Some(waiter) = self.waiting.get(position).copied() {
+            if self.is_blocked(position, &waiter) {
+                position = position.saturating_add(1);
+                continue;
+            }
+            self.waiting.remove(position);
+
+            // Usually a grant can only block more waiters, so the search continues at this position. But a grant that
+            // turns an exclusive range of its owner into a shared one may unblock earlier shared waiters. Then the
+            // search goes back to the first of those.
+            if self.would_downgrade(&waiter) {
+                // The grant can free only shared waiters that an exclusive lock of this owner on this range would
+                // block.
+                let as_exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
+                let may_be_freed =
+                    |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &as_exclusive);
+                position = self.waiting.iter().take(position).position(may_be_freed).unwrap_or(position);
+            }
+            self.grant(&waiter, next_token);
+        }
+    }
+
+    /// Whether the grant would turn an exclusive range of the owner into a shared one.
+    fn would_downgrade(&self, request: &LockHolder) -> bool {
+        let mut replaced = self.held.iter().filter(|held| is_replaced_by(held, request));
+        request.mode == LockMode::Shared && replaced.any(|held| held.lock.mode == LockMode::Exclusive)
+    }
+
+    /// Whether a held lock or an earlier waiter conflicts with the waiter at this position of the queue.
+    pub(super) fn is_blocked(&self, position: usize, waiter: &LockHolder) -> bool {
+        self.conflict(waiter).is_some() || self.waiting.iter().take(position).any(|earlier| conflicts(earlier, waiter))
+    }
+
+    /// The owners that would block this request at the end of the queue.
+    pub fn blockers(&self, request: &LockHolder) -> Vec<Claimant> {
+        self.blockers_at(self.waiting.len(), request)
+    }
+
+    /// The owners that block any request of this owner.
+    pub fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
+        let own = self.waiting.iter().enumerate().filter(move |(_, waiter)| Claimant::of(waiter) == claimant);
+        own.flat_map(|(position, waiter)| self.blockers_at(position, waiter))
+    }
+
+    /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
+    ///
+    /// The list is for the detection of deadlocks, which also follows the blockers of each blocker. So the list may
+    /// omit owners that block an owner in the list.
+    ///
+    /// For example, A holds a range, B and then C wait for it exclusively, and D requests a part of it. The search goes
+    /// backwards through the queue, and stops at C, from which the detection reaches B and A. The same holds for any
+    /// exclusive waiter whose range contains the requested one: each earlier waiter or held lock that blocks the
+    /// request either blocks that waiter too, or has the same owner as that waiter.
+    fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
+        let mut found = Vec::new();
+        let earlier_waiters = self.waiting.iter().take(position).rev();
+        for earlier in earlier_waiters.filter(|waiter| conflicts(waiter, request)) {
+            found.push(Claimant::of(earlier));
+            if earlier.mode == LockMode::Exclusive && contains(earlier.range, request.range) {
+                return found;
+            }
+        }
+        let conflicting = self.held.iter().filter(|held| conflicts(&held.lock, request));
+        found.extend(conflicting.map(|held| Claimant::of(&held.lock)));
+        found
+    }
+}

@@ -1,0 +1,85 @@
+//! Reading the locks: who holds what, and who waits.
+//!
+//! For example, a client whose request was queued asks with [`Locks::standing`] whether it has got the lock by now. A
+//! `generation` is the fencing token of a grant.
+
+use super::commands::normalized_range;
+use super::inode::{Claimant, InodeLocks};
+use super::table::Locks;
+use crate::{Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LockWait, Refusal, SessionId};
+use std::collections::BTreeSet;
+
+impl Locks {
+    /// [`Query::TestLock`](crate::Query::TestLock): the first held lock that conflicts. `None` if the request would
+    /// be granted.
+    pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
+        let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
+        Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
+    }
+
+    /// [`Query::LockStanding`](crate::Query::LockStanding): whether the owner holds this range, waits for it, or
+    /// neither. An owner that holds the range and waits to change its mode is `Waiting`.
+    pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
+        let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
+            return LockStatus::Gone;
+        };
+        let claimant = Claimant { session, owner };
+        if locks.waits(claimant, range) {
+            return LockStatus::Waiting;
+        }
+        locks.covered(claimant, range).map_or(LockStatus::Gone, |generation| LockStatus::Held { generation })
+    }
+
+    /// The fencing token of the last exclusive grant on the inode. 0: there was none.
+    pub fn generation(&self, ino: Ino) -> u64 {
+        self.get(ino).map_or(0, InodeLocks::generation)
+    }
+
+    /// Whether the exclusive lock with this fencing token is held on the inode.
+    pub fn is_held(&self, ino: Ino, token: u64) -> bool {
+        let mut held = self.get(ino).into_iter().flat_map(InodeLocks::held);
+        held.any(|held| held.generation == token && held.lock.mode == LockMode::Exclusive)
+    }
+
+    /// Held locks on the inode, sorted by the starts of their ranges.
+    pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
+        self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|held| held.lock))
+    }
+
+    /// Waiting requests on the inode, in order.
+    pub fn waiting(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
+        self.get(ino).into_iter().flat_map(|locks| locks.waiting().iter().copied())
+    }
+
+    /// The waiting requests of a session, by inode.
+    pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
+        // `Posix(0)` sorts before all other owners.
+        let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
+        let waits = self.waits.range(lowest_key..).take_while(|(claimant, _)| claimant.session == session);
+        let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
+        inodes.into_iter().flat_map(move |ino| {
+            let own = self.waiting(ino).filter(move |request| request.session == session);
+            own.map(move |request| (ino, request.owner, request.range))
+        })
+    }
+
+    /// The inodes on which a session holds a lock or waits for one.
+    pub fn inodes_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
+        self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
+    }
+
+    /// As [`Locks::export`], but only the inodes from the number `first` on.
+    pub fn from(&self, first: Ino) -> impl Iterator<Item = (Ino, &InodeLocks)> {
+        self.inodes.range(first..).map(|(ino, locks)| (*ino, &**locks))
+    }
+
+    /// The number of files with locks or waiting requests. A file counts once for each session that has some.
+    pub fn locked_files(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// The number of owners that wait for a lock. An owner counts once for each file.
+    pub fn waiters(&self) -> usize {
+        self.waits.len()
+    }
+}
