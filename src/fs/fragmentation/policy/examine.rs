@@ -1,54 +1,19 @@
-//! Whether the extents in one *window*, a mebibyte of a file, are worth a rewrite.
+//! Examining a *window*, a mebibyte of a file: what would a *rewrite* of its extents into one new body gain?
 //!
-//! A *rewrite* copies extents into one new body. That helps in two ways. It frees the *dead* bytes of the old bodies,
-//! which no file uses any more. And it *joins* adjacent extents into one, which saves memory and makes reads faster.
-//!
-//! The *gain* of a rewrite counts both: the disk space that the rewrite saves, and [`EXTENT_BYTES`] for each join.
-//!
-//! Rewriting every window after every small write would copy far more than clients write. So the extents of a window
-//! are grouped by their bodies, and the groups that should rather stay are listed first: those whose rewrite would cost
-//! disk space, and then the others, from the largest to the smallest. The longest tail of this list that satisfies one
-//! of the following rules is rewritten. For example, a window has one body of 900 KiB, and 100 small appends after it.
-//! Only the appends are rewritten.
-//!
-//! 1. The gain is large enough for the bytes that the rewrite copies. If the file is *idle* (not written for a while)
-//!    and no snapshot uses the bodies, a third of these bytes is enough. Otherwise the gain must equal these bytes, or
-//!    four times as many if some groups stay. This rule causes little copying, because only writes of clients make
-//!    bytes dead.
-//! 2. The rewrite joins many extents, and no body has more than two fifths of the bytes. This rule causes little
-//!    copying, because each byte moves into a much larger body, which can happen only a few times.
-//!
-//! A rewrite can cost disk space if a copy of the file or a manual snapshot also uses an old body: the same bytes are
-//! then stored twice. A tail is never rewritten if it costs more space than it saves.
-//!
-//! A scheduled snapshot keeps an old body too, but only until the snapshot is deleted automatically. So a rewrite
-//! counts as saving that body's dead bytes, but takes place only while the cluster has [`SpareCapacity::Plenty`].
+//! The extents are grouped by their bodies. Each group gets a [`Tally`] of its bytes, of the disk space that its
+//! rewrite would save, and of the *joins*: adjacent extents that would become one. For example, a group is the last 4
+//! KiB in use of a body of 1 MiB. Its rewrite copies 4 KiB, and saves the *dead* rest of the body. [`choose`] then
+//! picks the groups to rewrite.
 
+use super::rules::{Choice, Tally, choose};
+use super::window::{WINDOW_BYTES, Window, commands, copied};
 use crate::state::State;
-use crate::state::records::Extent;
 use crate::{CopiedExtent, Ino, LogIndex, RestoreStep, Rewrite};
-use keelfs_base::limits::BODY_BYTES_MAX;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-const WINDOW_BYTES: u64 = BODY_BYTES_MAX as u64;
-/// So many extents fit into one command, and are applied in some milliseconds.
-const REWRITE_EXTENTS_MAX: usize = 4096;
-/// One join is worth as much as freeing so many bytes, because each extent takes memory, and time to read.
-const EXTENT_BYTES: i64 = 384;
 /// What the log stores beside each body, at least.
 const RECORD_BYTES: i64 = 128;
-/// A smaller gain is not worth an entry.
-pub(super) const GAIN_BYTES_MIN: i64 = 16 << 10;
-/// Fewer joined extents are not worth an entry.
-const JOINS_MIN: i64 = 16;
-
-/// The extents that start in one mebibyte of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Window {
-    pub(super) ino: Ino,
-    start: u64,
-}
 
 /// Whether the cluster can afford rewrites that take memory or disk space before they free any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,56 +47,24 @@ pub struct FragmentedWindow {
     /// The file is not idle.
     pub is_busy: bool,
     /// The window is worth a rewrite only once the file is idle.
-    pub(super) needs_idle_file: bool,
-}
-
-/// Sums over a group of extents: those in a window that refer to one body, or to any of several bodies.
-#[derive(Clone, Copy, Default)]
-struct Tally {
-    /// The bytes of the extents, which a rewrite would write.
-    bytes: i64,
-    /// The most of these bytes that are in a single body.
-    largest: i64,
-    extents: i64,
-    /// How many extents fewer there would be after a rewrite.
-    joins: i64,
-    /// The disk space that a rewrite would save: the extents' share of the dead bytes in their bodies. The value is
-    /// negative if a rewrite would store shared bytes once more.
-    saved: i64,
-    /// A snapshot uses one of the bodies.
-    is_in_snapshot: bool,
-}
-
-/// Which groups of a window to rewrite.
-struct Choice {
-    /// So many groups at the start of the list stay in place.
-    staying: usize,
-    /// The sum of the other groups.
-    rewritten: Tally,
-}
-
-impl Window {
-    /// The window of an extent that starts at this offset.
-    pub(super) fn at(ino: Ino, offset: u64) -> Window {
-        Window { ino, start: offset.saturating_sub(offset % WINDOW_BYTES) }
-    }
+    pub(crate) needs_idle_file: bool,
 }
 
 impl RewritePolicy<'_> {
     /// Whether the file belongs to a running restore, which builds its copies under a hidden name. The restore compares
     /// the extents of its copies with those of the live files, so the copies must not be rewritten yet.
-    pub(super) fn is_being_restored(&self, ino: Ino) -> bool {
+    pub(crate) fn is_being_restored(&self, ino: Ino) -> bool {
         // The name of the file, and the names of all directories above it.
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
         names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()))
     }
 
-    pub(super) fn is_idle(&self, ino: Ino) -> bool {
+    pub(crate) fn is_idle(&self, ino: Ino) -> bool {
         self.state.inodes.get(&ino).is_none_or(|inode| inode.version <= self.rested)
     }
 
     /// The rewrites for a window. `None` if the window is not worth a rewrite, even once its file is idle.
-    pub(super) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
+    pub(crate) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
         let within = self.state.extents.range((ino, start)..(ino, start.saturating_add(WINDOW_BYTES)));
         let mut extents: Vec<CopiedExtent> = within.map(|((_, offset), extent)| copied(*offset, extent)).collect();
         // On nearly full disks, even the eager mode of tests follows the normal rules, which take no further space.
@@ -228,88 +161,4 @@ fn count_joins(groups: &mut [(LogIndex, Tally)], extents: &[CopiedExtent]) {
             group.joins = group.joins.saturating_add(1);
         }
     }
-}
-
-/// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is.
-fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
-    let mut rewritten = Tally::default();
-    let mut choice = None;
-    // The tail grows from the end of the list, so a later choice is a longer one.
-    for (staying, (_, group)) in groups.iter().enumerate().rev() {
-        rewritten = rewritten.plus(*group);
-        let is_whole = staying == 0;
-        let is_worthwhile = rewritten.frees_enough(is_idle, is_whole) || rewritten.joins_enough();
-        if rewritten.saved >= 0 && is_worthwhile {
-            choice = Some(Choice { staying, rewritten });
-        }
-    }
-    choice
-}
-
-impl Tally {
-    fn plus(self, other: Tally) -> Tally {
-        Tally {
-            bytes: self.bytes.saturating_add(other.bytes),
-            largest: self.largest.max(other.largest),
-            extents: self.extents.saturating_add(other.extents),
-            joins: self.joins.saturating_add(other.joins),
-            saved: self.saved.saturating_add(other.saved),
-            is_in_snapshot: self.is_in_snapshot || other.is_in_snapshot,
-        }
-    }
-
-    /// The disk space that a rewrite saves, plus the worth of its joins.
-    fn gain(&self) -> i64 {
-        self.saved.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
-    }
-
-    /// The first rule: whether the gain is worth the copied bytes. `is_whole` says that all groups of the window are
-    /// rewritten.
-    fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
-        // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.
-        let needed = if is_idle && !self.is_in_snapshot {
-            self.bytes / 3
-        } else if is_whole {
-            self.bytes
-        } else {
-            // Only some groups are rewritten. Their bytes will be copied again when the whole window is rewritten, so
-            // this rewrite must gain more.
-            self.bytes.saturating_mul(4)
-        };
-        self.gain() >= needed.max(GAIN_BYTES_MIN)
-    }
-
-    /// The second rule: whether at least three quarters of the extents are joined, and no body has over two fifths of
-    /// the bytes.
-    fn joins_enough(&self) -> bool {
-        let joins_many = self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4);
-        let has_only_small_bodies = self.largest <= self.bytes.saturating_mul(2) / 5;
-        joins_many && has_only_small_bodies
-    }
-}
-
-/// An extent that begins at the file offset `start`, in the form in which a rewrite names it.
-pub(super) fn copied(start: u64, &Extent { length, index, offset }: &Extent) -> CopiedExtent {
-    CopiedExtent { start, length, index, offset }
-}
-
-/// Pack extents of one file into as many commands as their number and their bytes need. No extent is split between two
-/// commands, because the first command would leave the old body partly dead, and so fragmented.
-pub(super) fn commands(ino: Ino, extents: impl IntoIterator<Item = CopiedExtent>) -> Vec<Rewrite> {
-    let mut rewrites = Vec::<Rewrite>::new();
-    // The bytes of the last command, including the extent that is being added.
-    let mut bytes = 0_usize;
-    for extent in extents {
-        bytes = bytes.saturating_add(extent.length as usize);
-        match rewrites.last_mut() {
-            Some(last) if bytes <= BODY_BYTES_MAX && last.extents.len() < REWRITE_EXTENTS_MAX => {
-                last.extents.push(extent)
-            }
-            _ => {
-                rewrites.push(Rewrite { ino, extents: vec![extent] });
-                bytes = extent.length as usize;
-            }
-        }
-    }
-    rewrites
 }

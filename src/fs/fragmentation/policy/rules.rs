@@ -1,0 +1,100 @@
+//! Which extents of a window are worth a *rewrite*, which copies them into one new body.
+//!
+//! The extents arrive grouped by their bodies, and the groups that should rather stay come first. The longest tail of
+//! this list that frees enough space, or *joins* enough adjacent extents into one, is rewritten. For example, a window
+//! has one body of 900 KiB, and 100 small appends after it. Only the appends are rewritten.
+//!
+//! The comment of [`policy`](super) gives the reasons for the two rules.
+
+use crate::LogIndex;
+
+/// One join is worth as much as freeing so many bytes, because each extent takes memory, and time to read.
+const EXTENT_BYTES: i64 = 384;
+
+/// A smaller gain is not worth an entry.
+pub(crate) const GAIN_BYTES_MIN: i64 = 16 << 10;
+/// Fewer joined extents are not worth an entry.
+const JOINS_MIN: i64 = 16;
+
+/// Sums over a group of extents: those in a window that refer to one body, or to any of several bodies.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tally {
+    /// The bytes of the extents, which a rewrite would write.
+    pub(super) bytes: i64,
+    /// The most of these bytes that are in a single body.
+    pub(super) largest: i64,
+    pub(super) extents: i64,
+    /// How many extents fewer there would be after a rewrite.
+    pub(super) joins: i64,
+    /// The disk space that a rewrite would save: the extents' share of the dead bytes in their bodies. The value is
+    /// negative if a rewrite would store shared bytes once more.
+    pub(super) saved: i64,
+    /// A snapshot uses one of the bodies.
+    pub(super) is_in_snapshot: bool,
+}
+
+/// Which groups of a window to rewrite.
+pub(super) struct Choice {
+    /// So many groups at the start of the list stay in place.
+    pub(super) staying: usize,
+    /// The sum of the other groups.
+    pub(super) rewritten: Tally,
+}
+
+/// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is.
+pub(super) fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
+    let mut rewritten = Tally::default();
+    let mut choice = None;
+    // The tail grows from the end of the list, so a later choice is a longer one.
+    for (staying, (_, group)) in groups.iter().enumerate().rev() {
+        rewritten = rewritten.plus(*group);
+        let is_whole = staying == 0;
+        let is_worthwhile = rewritten.frees_enough(is_idle, is_whole) || rewritten.joins_enough();
+        if rewritten.saved >= 0 && is_worthwhile {
+            choice = Some(Choice { staying, rewritten });
+        }
+    }
+    choice
+}
+
+impl Tally {
+    pub(super) fn plus(self, other: Tally) -> Tally {
+        Tally {
+            bytes: self.bytes.saturating_add(other.bytes),
+            largest: self.largest.max(other.largest),
+            extents: self.extents.saturating_add(other.extents),
+            joins: self.joins.saturating_add(other.joins),
+            saved: self.saved.saturating_add(other.saved),
+            is_in_snapshot: self.is_in_snapshot || other.is_in_snapshot,
+        }
+    }
+
+    /// The disk space that a rewrite saves, plus the worth of its joins.
+    pub(super) fn gain(&self) -> i64 {
+        self.saved.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
+    }
+
+    /// The first rule: whether the gain is worth the copied bytes. `is_whole` says that all groups of the window are
+    /// rewritten.
+    fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
+        // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.
+        let needed = if is_idle && !self.is_in_snapshot {
+            self.bytes / 3
+        } else if is_whole {
+            self.bytes
+        } else {
+            // Only some groups are rewritten. Their bytes will be copied again when the whole window is rewritten, so
+            // this rewrite must gain more.
+            self.bytes.saturating_mul(4)
+        };
+        self.gain() >= needed.max(GAIN_BYTES_MIN)
+    }
+
+    /// The second rule: whether at least three quarters of the extents are joined, and no body has over two fifths of
+    /// the bytes.
+    fn joins_enough(&self) -> bool {
+        let joins_many = self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4);
+        let has_only_small_bodies = self.largest <= self.bytes.saturating_mul(2) / 5;
+        joins_many && has_only_small_bodies
+    }
+}
