@@ -5,7 +5,7 @@
 //!
 //! The stored form is a version, and then eight bytes for each entry: the *tag* and the permissions with 16 bits each,
 //! and the id with 32 bits, all in little-endian order. The tag combines the class with whether the entry has an id.
-//! `fs/commands/acl.rs` reads that form.
+//! `fs/commands/acl/list.rs` reads that form.
 
 use super::record::number;
 use super::types::Result;

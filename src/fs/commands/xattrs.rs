@@ -2,7 +2,7 @@
 //!
 //! These commands refuse two kinds of names. The attributes `user.keelfs.*` are *virtual*: they are computed, and never
 //! stored (see `queries/virtuals.rs`). Access control lists are stored with the other attributes, but are set by a
-//! command of their own (see `acl.rs`).
+//! command of their own (see `acl`).
 //!
 //! Each inode counts the total length of its attributes' names and values (`xattr_bytes`), which is limited.
 
