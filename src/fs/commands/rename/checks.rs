@@ -1,0 +1,79 @@
+//! The reasons to refuse a rename. Nothing here changes the state.
+//!
+//! For example, `/a` cannot be moved to `/a/b/c`, and a file cannot replace a directory. `source` is the inode at the
+//! old name, and `target` is the inode at the new name, if any.
+
+use super::request::Move;
+use crate::state::State;
+use crate::state::inode::Inode;
+use crate::{Ino, LogIndex, Refusal, RenameMode};
+
+impl State {
+    /// Fails if a directory would be moved below itself, in either direction of an exchange.
+    pub(super) fn check_no_loop(
+        &self,
+        mode: RenameMode,
+        Move { from, to, moved, replaced }: Move,
+    ) -> Result<(), Refusal> {
+        if from.parent == to.parent {
+            return Ok(());
+        }
+        let replaced_into_itself = match replaced {
+            Some(other) if mode == RenameMode::Exchange => self.is_ancestor_or_self(other, from.parent),
+            _ => false,
+        };
+        if replaced_into_itself || self.is_ancestor_or_self(moved, to.parent) {
+            Err(Refusal::IntoItself)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether `ancestor` is this directory or one above it.
+    pub(crate) fn is_ancestor_or_self(&self, ancestor: Ino, directory: Ino) -> bool {
+        self.derived.upwards(directory).any(|at| at == ancestor)
+    }
+}
+
+impl RenameMode {
+    /// Whether an existing target is replaced.
+    pub(super) fn replaces(self) -> bool {
+        matches!(self, RenameMode::Replace | RenameMode::Whiteout)
+    }
+}
+
+/// The refusal if the new name is not as the client saw it. `Raced` tells the client to look again, and retry. But an
+/// exchange needs an inode at the new name, so it fails with `NoSuchName` if that name is free by now.
+pub(super) fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
+    match replaced {
+        None if mode == RenameMode::Exchange => Refusal::NoSuchName,
+        _ => Refusal::Raced,
+    }
+}
+
+/// Check that the mode and the types of the inodes allow `source` to take the name of `target`.
+pub(super) fn check_target(mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
+    match (mode, target) {
+        (RenameMode::Exchange, None) => Err(Refusal::NoSuchName),
+        (RenameMode::Exchange, Some(_)) | (_, None) => Ok(()),
+        (RenameMode::NoReplace, Some(_)) => Err(Refusal::NameTaken),
+        (RenameMode::Replace | RenameMode::Whiteout, Some(target)) => {
+            match (source.is_directory(), target.is_directory()) {
+                (true, false) => Err(Refusal::NotDirectory),
+                (false, true) => Err(Refusal::IsDirectory),
+                _ => Ok(()),
+            }
+        }
+    }
+}
+
+/// Check the precondition of `source`, if it has one. The expected version 0 means that the new name must be free.
+pub(super) fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
+    match (source.replace_if(), target) {
+        (None, _) | (Some(LogIndex(0)), None) => Ok(()),
+        (Some(LogIndex(0)), Some(_)) => Err(Refusal::NameTaken),
+        (Some(_), None) => Err(Refusal::NoSuchName),
+        (Some(version), Some(target)) if version == target.version => Ok(()),
+        (Some(_), Some(target)) => Err(Refusal::VersionMismatch { current: target.version }),
+    }
+}

@@ -1,0 +1,79 @@
+//! `renameat2(2)`, in its four modes: `Replace`, `NoReplace`, `Exchange`, and `Whiteout`, which leaves a marker for
+//! overlayfs at the old name.
+//!
+//! A program can make a rename conditional. It sets `user.keelfs.replace-if` on the file to a version, and the file's
+//! next rename then succeeds only if it replaces a file with that version.
+//!
+//! [`State::rename`] first makes all [`checks`]. Then [`moves`] changes the names and the versions. [`request`] has the
+//! types that describe a rename.
+
+mod checks;
+mod moves;
+mod request;
+
+pub(crate) use moves::MOVES_FORMAT;
+pub(crate) use request::SeenInodes;
+
+use crate::state::{Entry, State};
+use crate::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
+use checks::{check_replace_if, check_target, target_changed};
+use request::Move;
+
+impl State {
+    /// Check and execute a rename. Returns the attributes of the moved inode.
+    pub(crate) fn rename(
+        &mut self,
+        entry: &Entry,
+        from: &Location,
+        to: &Location,
+        mode: RenameMode,
+        seen: SeenInodes,
+    ) -> Outcome {
+        // The inode at the old name is `source`, with the number `moved`. The inode at the new name, if any, is
+        // `target`, with the number `replaced`.
+        let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
+        self.linked_directory(to.parent)?;
+        let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
+        if !seen.target.matches(replaced) {
+            return Err(target_changed(mode, replaced));
+        }
+        let target = replaced.map(|ino| self.inode(ino)).transpose()?;
+        check_target(mode, source, target)?;
+        // As in POSIX, nothing happens if both names refer to the same inode.
+        if replaced == Some(moved) {
+            return self.attributes_reply(moved);
+        }
+
+        let rename = Move { from, to, moved, replaced };
+        self.check_no_loop(mode, rename)?;
+        if mode.replaces() && target.is_some_and(|target| target.entries() > 0) {
+            return Err(Refusal::NotEmpty);
+        }
+        check_replace_if(source, target)?;
+        self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
+        // The *draft*, the new file of `keelfs update --rename`, has further checks. If they pass, `end_draft` also
+        // makes the draft an ordinary file. So the call comes last, when nothing else can refuse the rename.
+        if self.is_draft(&from.name, source) {
+            self.end_draft(moved, replaced)?;
+        }
+
+        match (mode, replaced) {
+            (RenameMode::Exchange, Some(other)) => self.exchange(entry, rename, other),
+            (RenameMode::Whiteout, _) => {
+                let directory = self.directory(from.parent)?.clone();
+                self.relink(entry, rename, Some(directory));
+            }
+            _ => self.relink(entry, rename, None),
+        }
+        self.attributes_reply(moved)
+    }
+
+    /// Set the precondition of the inode's next rename, for `user.keelfs.replace-if`. `None` clears it.
+    pub(crate) fn set_replace_if(&mut self, entry: &Entry, ino: Ino, version: Option<LogIndex>) -> Outcome {
+        if self.inode(ino)?.is_directory() {
+            return Err(Refusal::IsDirectory);
+        }
+        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.replace_if = version));
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,112 @@
+//! Executing a rename that has passed its checks: the changes of names and versions, and the events for watchers.
+//!
+//! The version at a name must never fall. Otherwise a reader that saw version 40 of `/f` could later see version 30,
+//! and take the newer content for the older one. So an inode that replaces another gets the index of the rename as its
+//! version.
+//!
+//! No two files may have the same version, so that the expected version of a compare-and-swap identifies one content,
+//! wherever the file was moved. So two inodes that are exchanged cannot both get the index of the rename. Only the
+//! inode with the lower version gets it. For example, `/a` has version 30, `/b` has version 40, and entry 50 exchanges
+//! them. The version at `/a` rises to 40 by itself. The version at `/b` would fall to 30, and becomes 50 instead.
+
+use super::request::Move;
+use crate::commands::names::RequestedMode;
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::{Entry, State};
+use crate::{EventKind, Ino};
+
+/// From this format on, a directory records when it was moved ([`Inode::moved`]), so that an incremental backup can
+/// save everything below it.
+pub(crate) const MOVES_FORMAT: u32 = 5;
+/// What overlayfs reads as a deleted name. Its mode is 0.
+const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
+
+impl State {
+    /// Give the moved inode its new name, in place of the replaced inode. If a whiteout is to take the old name,
+    /// `whiteout_in` is the inode of the old directory.
+    pub(super) fn relink(
+        &mut self,
+        entry: &Entry,
+        Move { from, to, moved, replaced }: Move,
+        whiteout_in: Option<Inode>,
+    ) {
+        // For the event that watchers get: the replaced inode, if it loses its last name.
+        let deleted = replaced.filter(|ino| self.has_one_name(*ino));
+        let has_whiteout = whiteout_in.is_some();
+        // An editor saves a file by replacing it with a new one. In a folder for temporary files, the new file has got
+        // a deadline from the folder. If the old file had no such deadline, saving it must not make it temporary.
+        let replaces_permanent = replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside()));
+        if replaces_permanent {
+            self.end_folder_deadline(moved);
+        }
+
+        match whiteout_in {
+            Some(directory) => {
+                let ino = self.create_inode(entry, from.parent, &directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
+                self.replace_dentry(entry, from.parent, &from.name, ino);
+            }
+            None => self.remove_name(entry, from.parent, &from.name),
+        }
+        match replaced {
+            Some(other) => {
+                self.replace_dentry(entry, to.parent, &to.name, moved);
+                self.drop_link(entry, to.parent, other);
+            }
+            None => self.add_name(entry, to.parent, &to.name, moved),
+        }
+        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
+        let gets_new_version = replaced.is_some();
+        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, gets_new_version));
+
+        if let Some(old_site) = self.event_site(from.parent, &from.name) {
+            self.record_event_with_deleted(EventKind::Rename { from: old_site }, to.parent, &to.name, moved, deleted);
+        }
+        if has_whiteout && let Some(whiteout) = self.dentry(from.parent, &from.name) {
+            self.record_event_at(EventKind::Create, from.parent, &from.name, whiteout.ino);
+        }
+    }
+
+    /// Exchange the moved inode with `other`, the inode at the new name.
+    pub(super) fn exchange(&mut self, entry: &Entry, Move { from, to, moved, .. }: Move, other: Ino) {
+        self.replace_dentry(entry, to.parent, &to.name, moved);
+        self.replace_dentry(entry, from.parent, &from.name, other);
+        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
+        self.end_deadlines_if_moved_out(entry, other, to.parent, from.parent);
+
+        // The inode with the lower version gets a new one, so that the version falls at neither name. In a tie, `moved`
+        // gets the new version.
+        let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
+        let moved_is_older = version(moved) <= version(other);
+        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older));
+        // `other` is updated as `finish_move` does it, except that `other` keeps its `replace-if`. This rename has
+        // checked only the precondition of `moved`.
+        self.update_metadata(entry, other, |inode| {
+            if entry.format >= MOVES_FORMAT && inode.is_directory() {
+                inode.mark_moved(entry.index);
+            }
+            if !moved_is_older {
+                inode.version = entry.index;
+            }
+        });
+
+        // Watchers are told to rescan both names. A rescan covers what is below a name only if the event's inode is a
+        // directory. If a directory was exchanged with a file, its subtree has appeared at one name and has vanished
+        // from the other. So both events get the directory as their inode.
+        let directory = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
+        self.record_event_at(EventKind::Rescan, from.parent, &from.name, directory.unwrap_or(other));
+        self.record_event_at(EventKind::Rescan, to.parent, &to.name, directory.unwrap_or(moved));
+    }
+}
+
+/// Update the moved inode: record the move of a directory, or clear the precondition of any other inode.
+fn finish_move(inode: &mut Inode, entry: &Entry, gets_new_version: bool) {
+    if entry.format >= MOVES_FORMAT && inode.is_directory() {
+        inode.mark_moved(entry.index);
+    } else {
+        // A precondition applies to one rename only. A directory gets here only in older formats, and never has one.
+        inode.rare.update(|rare| rare.replace_if = None);
+    }
+    if gets_new_version {
+        inode.version = entry.index;
+    }
+}
