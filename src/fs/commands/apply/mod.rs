@@ -1,4 +1,4 @@
-//! Applying a log entry: times, exactly-once execution, and dispatch.
+//! Applying a log entry: its times, and exactly-once execution. [`dispatch`] then executes the command.
 //!
 //! Exactly-once execution follows Ongaro's thesis, section 6.3, as LogCabin implements it. A session keeps the result
 //! of each request until its client reports with `first_outstanding` that it no longer needs the result. For example, a
@@ -16,12 +16,9 @@
 //!   mount has taken for write-behind, or a lock of a mount that has long been silent. The refusal also *recalls* it:
 //!   the state records the need, so that the mount returns its delegation, or the leader ends the silent session.
 
-use super::cas::PutTarget;
-use super::names::RequestedMode;
-use super::ranges::{FilePosition, QuotaCheck};
-use super::rename::SeenInodes;
+mod dispatch;
+
 use crate::state::events::Events;
-use crate::state::expiry_setting::ExpirySetting;
 use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
@@ -153,18 +150,24 @@ impl State {
         // Delegations reserve space in quotas. If a quota has refused the command, that space may be what it lacks. So
         // recall these delegations, and refuse the command only for the moment.
         self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
-        // A lock may have been refused because of a lock of an overdue mount: one that has been silent beyond the
-        // lifetime of its session. Such a session lives on only while no other client needs what it holds. A recall
-        // records that need, so that the leader ends the session. This refusal too holds only for the moment.
-        if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
-            let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
-            if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
-                self.recall_and_refuse(vec![blocked])?;
-            }
+        if matches!(outcome, Err(Refusal::LockConflict)) {
+            self.recall_overdue_lock_holder(request)?;
         }
 
         self.keep_reply(request.session, request.sequence, &outcome);
         outcome
+    }
+
+    /// A lock may have been refused because of a lock of an overdue mount: one that has been silent beyond the lifetime
+    /// of its session. Such a session lives on only while no other client needs what it holds. In that case, record the
+    /// need by a recall, so that the leader ends the session, and refuse the request only for the moment.
+    fn recall_overdue_lock_holder(&mut self, request: &Request) -> Result<(), Refusal> {
+        let Command::Lock { ino, owner, range, mode, pid, .. } = &request.command else { return Ok(()) };
+        let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
+        if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
+            self.recall_and_refuse(vec![blocked])?;
+        }
+        Ok(())
     }
 
     /// Check that the body has the length that the command states, and that the format of the state has the command.
@@ -174,110 +177,5 @@ impl State {
             return Err(Refusal::Invalid);
         }
         if description.format > self.format { Err(Refusal::Unsupported) } else { Ok(()) }
-    }
-
-    /// Execute a command. If it succeeds, renew the deadlines of the temporary files that it has changed, and record
-    /// its event for `keelfs watch`.
-    pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
-        // The inodes are looked up first, because the command may change the names by which they are found.
-        let renewable = self.renewable_by(command);
-        let reply = self.dispatch(entry, command)?;
-        for ino in renewable {
-            self.renew_if_changed(entry, ino);
-        }
-        self.record_implied_event(command, &reply);
-        Ok(reply)
-    }
-
-    fn dispatch(&mut self, entry: &Entry, command: &Command) -> Outcome {
-        match command {
-            // These are only valid outside sessions.
-            Command::OpenSession { .. }
-            | Command::EndSession { .. }
-            | Command::Expire { .. }
-            | Command::Tick
-            | Command::Recall(_)
-            | Command::Rewrite(_)
-            | Command::Node(_) => Err(Refusal::Invalid),
-            // `apply_in_session` handles a queued entry itself.
-            Command::Queued(_) => Err(Refusal::Invalid),
-            Command::KeepAlive { closed } => self.keep_alive(entry, closed),
-            Command::CloseSession => self.close_session(entry),
-            Command::Make { parent, name, node, mode, umask } => {
-                self.make(entry, *parent, name, node, RequestedMode { mode: *mode, umask: *umask })
-            }
-            Command::MakeNameless { parent, mode, umask } => {
-                self.make_nameless(entry, *parent, RequestedMode { mode: *mode, umask: *umask })
-            }
-            Command::Link { ino, parent, name } => self.link(entry, *ino, *parent, name),
-            Command::LinkNameless { ino, parent, name } => self.link_nameless(entry, *ino, *parent, name),
-            Command::Unlink { parent, name, expected } => self.unlink(entry, *parent, name, *expected),
-            Command::RemoveDirectory { parent, name, expected } => {
-                self.remove_directory(entry, *parent, name, *expected)
-            }
-            Command::Rename { from, to, mode, moved, replaced } => {
-                self.rename(entry, from, to, *mode, SeenInodes::from_command(*moved, *replaced))
-            }
-            Command::ExchangeEntries { directory, name, inner } => {
-                self.exchange_entries(entry, *directory, name, *inner)
-            }
-            Command::Write { ino, offset, length } => self.write(entry, *ino, *offset, *length),
-            Command::Overwrite { ino, offset, length } => self.overwrite(entry, *ino, *offset, *length),
-            Command::Append { ino, length } => self.append(entry, *ino, *length),
-            Command::Replace { ino, expected, expiry, length } => {
-                self.replace(entry, *ino, *expected, *expiry, *length)
-            }
-            Command::ReplaceStaged { ino, expected, expiry, pieces } => {
-                self.replace_staged(entry, *ino, *expected, *expiry, pieces)
-            }
-            Command::Put { parent, name, expected, expiry, mode, length } => {
-                let target = PutTarget { parent: *parent, name, expected: *expected, expiry: *expiry, mode: *mode };
-                self.put(entry, target, *length)
-            }
-            Command::Allocate { ino, mode, offset, length } => self.allocate(entry, *ino, *mode, *offset, *length),
-            Command::CopyRange { from, from_offset, to, to_offset, length } => {
-                let source = FilePosition { ino: *from, offset: *from_offset };
-                let target = FilePosition { ino: *to, offset: *to_offset };
-                self.copy_range(entry, source, target, *length, QuotaCheck::Enforce)
-            }
-            Command::SetAttributes { ino, changes } => self.set_attributes(entry, *ino, changes),
-            Command::SetXattr { ino, name, value, mode } => self.set_xattr(entry, *ino, name, value, *mode),
-            Command::RemoveXattr { ino, name } => self.remove_xattr(entry, *ino, name),
-            Command::SetAcl { ino, kind, acl, keep_setgid } => {
-                self.set_acl(entry, *ino, *kind, acl.as_ref(), *keep_setgid)
-            }
-            Command::SetReplaceIf { ino, version } => self.set_replace_if(entry, *ino, *version),
-            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry),
-            Command::SetNamelessExpiry { ino, expiry } => self.set_nameless_expiry(entry, *ino, *expiry),
-            Command::SetDefaultTtl { ino, ttl_ns } => {
-                self.set_default_ttl(entry, *ino, ttl_ns.map_or(ExpirySetting::Unset, ExpirySetting::Plain))
-            }
-            Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, ExpirySetting::Inside(*ttl_ns)),
-            Command::SetUnchangedTtl { ino, ttl_ns } => {
-                self.set_default_ttl(entry, *ino, ExpirySetting::Unchanged(*ttl_ns))
-            }
-            Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
-            Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
-            Command::Restore(step) => self.restore(entry, step),
-            Command::SetLifetime { ns } => self.set_lifetime(entry, *ns),
-            Command::Closed { inodes } => self.record_closed_files(inodes),
-            Command::Stage { length } => self.stage(entry, *length),
-            Command::Transaction(transaction) => self.transact(entry, transaction),
-            Command::PutFile { parent, source: (source_name, source), name, expected, expiry, mode } => {
-                let target = PutTarget { parent: *parent, name, expected: *expected, expiry: *expiry, mode: *mode };
-                self.put_file(entry, target, source_name, *source)
-            }
-            Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
-            Command::RegisterMount(profile) => self.register_mount(entry, profile),
-            Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
-            // A barrier makes the leader refuse the commands that were sent before it. The state does not change.
-            Command::Barrier => Ok(Reply::Done),
-            // The snapshot commands that the leader proposes are only valid outside sessions.
-            Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
-            Command::Snapshot(command) => self.apply_snapshot_command(entry, command),
-            Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
-                self.apply_lock_command(entry, command)
-            }
-        }
     }
 }
