@@ -1,0 +1,121 @@
+//! Executing a command on the shadow, so that a mount with write-behind can reply before the cluster has the command.
+//!
+//! The mount first calls [`Shadow::plan`]. For example, the plan for creating `/a/f` may say that the shadow lacks
+//! `/a`, and does not know what is at the name `f`. The mount fetches both, and asks again. Once the plan is
+//! [`Plan::Ready`], [`Shadow::execute`] returns the reply for the program, and the [`Change`] to queue for the cluster.
+
+use super::borrowed::{ITEM_BYTES, Shadow};
+use crate::interface::description::Operand;
+use crate::interface::queueing::Exception;
+use crate::state::Entry;
+use crate::state::events::Events;
+use crate::{Change, Command, Credentials, Ino, Location, Name, Refusal, Reply, Timestamp};
+
+/// Whether a shadow can execute a command.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// The shadow can execute the command. `file` is the file to which the command may give a new version. The caller
+    /// needs to know that file, because all changes in one log entry together may give only one file a new version.
+    Ready { file: Option<Ino> },
+    /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
+    /// numbers for new inodes.
+    Lacks { inodes: Vec<Ino>, names: Vec<Location> },
+    /// The command cannot be queued, and must go to the cluster.
+    Never,
+}
+
+impl Shadow {
+    /// Whether the shadow can execute a command, or what it needs first.
+    pub fn plan(&self, command: &Command) -> Plan {
+        let Some(queueing) = command.queueing() else { return Plan::Never };
+        // A node checks the scope of a certificate by a file's path. A file without a name has no path, so the node
+        // permits access only if it has seen the client use the file. The node would not see a queued creation.
+        let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
+        // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
+        // execute a command that may need more than that space.
+        let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
+        if node_must_see_it || may_exceed_quota || !self.state.may_be_queued(command) {
+            return Plan::Never;
+        }
+
+        let inodes: Vec<Ino> = self.state.uses(command).into_iter().filter(|ino| !self.holds(*ino)).collect();
+        let unknown = names_in(command).filter(|(parent, name)| !self.knows(*parent, name));
+        let names: Vec<_> = unknown.map(|(parent, name)| Location { parent, name: name.clone() }).collect();
+        let lacks_number = !self.has_numbers() && command.creates();
+        if inodes.is_empty() && names.is_empty() && !lacks_number {
+            let next_new_inode = Ino(self.numbers.start);
+            Plan::Ready { file: self.state.file_with_new_version(command, Some(next_new_inode)) }
+        } else {
+            Plan::Lacks { inodes, names }
+        }
+    }
+
+    /// Execute a command that is [`Plan::Ready`], with the wall time `time` or a later one. Returns the reply, and the
+    /// change that the cluster must get.
+    pub fn execute(
+        &mut self,
+        credentials: Credentials,
+        time: Timestamp,
+        command: &Command,
+    ) -> Result<(Reply, Change), Refusal> {
+        let time = self.time_for(command, time);
+        let made = command.creates().then_some(Ino(self.numbers.start));
+        let entry = Entry {
+            // The change has no log entry yet, so the last index that the node has reported stands in for its index.
+            index: self.state.applied,
+            now: self.state.cluster,
+            format: self.state.format,
+            wall: time,
+            clock: time,
+            session: self.session,
+            credentials,
+            body_offset: 0,
+            made,
+        };
+        // A command records events for `keelfs watch`, but nobody watches a shadow. While the events are marked as
+        // incomplete, none are recorded, which saves the search for their paths.
+        self.state.events = Events::default();
+        self.state.events.is_incomplete = true;
+        let reply = self.state.execute(&entry, command)?;
+
+        self.state.wall = time;
+        self.record_effects(command, made);
+        Ok((reply, Change { credentials, time, made, command: command.clone() }))
+    }
+
+    /// The wall time for a command: `wanted`, adjusted to a time that the cluster will accept.
+    fn time_for(&self, command: &Command, wanted: Timestamp) -> Timestamp {
+        let mut time = self.state.next_wall(wanted);
+        // Mounts recognize newer attributes by their ctime, so the cluster refuses a queued change whose time equals
+        // the ctime of an inode that the change uses. Such times occur after a clock was set back, and are skipped.
+        let used = self.state.uses(command);
+        while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
+            time = time.after(1);
+        }
+        time
+    }
+
+    /// Update what the shadow keeps beside its state, after a command has succeeded. `made` is the inode that the
+    /// command has created.
+    fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
+        // The command may have removed a name. The shadow must then know that the name is free.
+        for (parent, name) in names_in(command) {
+            self.settle_name(parent, name);
+        }
+        if let Some(ino) = made {
+            self.numbers.next();
+            self.complete.insert(ino);
+        }
+        if let Command::SetXattr { value, .. } = command {
+            self.xattr_bytes = self.xattr_bytes.saturating_add(value.len()).saturating_add(ITEM_BYTES);
+        }
+    }
+}
+
+/// The names that a command changes, each with its directory.
+fn names_in(command: &Command) -> impl Iterator<Item = (Ino, &Name)> {
+    command.describe().operands.into_iter().filter_map(|operand| match operand {
+        Operand::Name(parent, name) => Some((parent, name)),
+        _ => None,
+    })
+}

@@ -1,0 +1,106 @@
+//! What a node tells a mount with write-behind about its delegation.
+//!
+//! For example, a mount asks to borrow `/a` by a *grant*, the log entry that adds inodes to its delegation. The mount
+//! is then the *holder* of `/a`. The node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`. From such
+//! images the mount builds its [shadow](super), the copy of the state on which it executes its changes.
+
+use crate::state::State;
+use crate::state::inode::Inode;
+use crate::state::locks::InodeLocks;
+use crate::state::records::Dentry;
+use crate::{Cause, Ino, LogIndex, Name, SessionId, Timestamp};
+use bytes::Bytes;
+use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The status of a session's delegation after its latest entry. A node sends it in response to queued entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegationStatus {
+    /// The id of the delegation. `None` if the session has no delegation.
+    pub delegation: Option<LogIndex>,
+    /// Why the holder is asked to return the delegation, if it is. For a session without a delegation, `Cause::View`
+    /// here means that no delegation may begin now, because a view is waiting for all delegations to end.
+    pub recalled: Option<Cause>,
+    /// The leader's clock at the latest entry of the session's queue. The holder chooses the times of its queued
+    /// changes, and estimates the leader's clock for that from `clock` and `answered`.
+    pub clock: Timestamp,
+    /// The leader's clock when it responded. Earlier releases decode the status without this field, so the field is
+    /// sent separately, in the body of the response. `None` if the leader has not sent it.
+    #[serde(skip)]
+    pub answered: Option<Timestamp>,
+    /// The images of those inodes that the latest grant has asked for, and that the session has got.
+    pub images: Vec<Image>,
+    /// The format, the applied index and the wall time of the node's state.
+    pub(super) format: u32,
+    pub(super) applied: LogIndex,
+    pub(super) wall: Timestamp,
+    /// The unused inode numbers that the cluster has reserved for the inodes that the session creates.
+    pub(super) numbers: Range<u64>,
+    /// A borrowed inode has a quota, or is below one.
+    pub(super) has_quotas: bool,
+    /// The holder has a scoped certificate.
+    pub(super) is_scoped: bool,
+}
+
+/// A granted inode, with everything about it that a shadow needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Image {
+    pub ino: Ino,
+    pub(super) inode: Inode,
+    /// The directory, the name and the dentry of each name of the inode.
+    pub(super) names: Vec<(Ino, Name, Dentry)>,
+    pub(super) xattrs: Vec<(Bytes, Bytes)>,
+    /// The offset and the length of each range that is no hole.
+    pub(super) data: Vec<(u64, u32)>,
+    pub(super) locks: Option<InodeLocks>,
+}
+
+impl State {
+    /// The status of a session's delegation. `asked` are the inodes of the session's latest grant.
+    pub fn delegation_status(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
+        let delegations = &self.delegations;
+        let (Some(delegation), Some(queue)) = (delegations.active.get(&session), delegations.queues.get(&session))
+        else {
+            let recalled = delegations.is_view_waiting().then_some(Cause::View);
+            return DelegationStatus { recalled, ..DelegationStatus::default() };
+        };
+        let granted: BTreeSet<Ino> =
+            asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
+        DelegationStatus {
+            delegation: Some(delegation.id),
+            recalled: delegation.recalled,
+            clock: queue.clock,
+            answered: None,
+            images: granted.into_iter().filter_map(|ino| self.image(ino, delegation.within)).collect(),
+            format: self.format,
+            applied: self.applied,
+            wall: self.wall,
+            numbers: queue.numbers.clone(),
+            has_quotas: !delegation.quotas.is_empty(),
+            is_scoped: delegation.within.is_some(),
+        }
+    }
+
+    /// The image of an inode. If the client has a scoped certificate, `root` is the directory to which it is
+    /// restricted. The client sees that directory as [`Ino::ROOT`].
+    fn image(&self, ino: Ino, root: Option<Ino>) -> Option<Image> {
+        let inode = self.inodes.get(&ino)?.clone();
+        let has_no_holes = inode.allocated() == inode.size();
+        let data = if has_no_holes {
+            // A file without holes may have very many extents, so it is described by as few ranges as possible.
+            let length = |at| u32::try_from(inode.size().saturating_sub(at)).unwrap_or(u32::MAX);
+            (0..inode.size()).step_by(u32::MAX as usize).map(|at| (at, length(at))).collect()
+        } else {
+            self.extents_of(ino).map(|(at, extent)| (at, extent.length)).collect()
+        };
+        let names = self.links_of(ino).filter_map(|(parent, name)| {
+            let dentry = self.dentry(parent, &name)?;
+            let shown_parent = if Some(parent) == root { Ino::ROOT } else { parent };
+            Some((shown_parent, name, dentry))
+        });
+        let xattrs = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect();
+        Some(Image { ino, inode, names: names.collect(), xattrs, data, locks: self.locks.get(ino).cloned() })
+    }
+}
