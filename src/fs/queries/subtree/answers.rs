@@ -1,0 +1,141 @@
+//! Answering the query of a client whose certificate is scoped to one directory ("the directory").
+//!
+//! For example, the client asks for the parent of its root. [`Subtree::answer`] translates the root into the number of
+//! the directory in the whole tree. The real parent lies outside, so the answer is the directory itself. Last,
+//! [`shown`](super::shown) gives the directory the number of the root again.
+//!
+//! An answer must name neither an inode outside the directory nor another client.
+
+use super::dependent::Dependent;
+use super::translate::Subtree;
+use crate::state::touched::at_most;
+use crate::syntax::{self, Virtual};
+use crate::{Answer, Blocked, Query, Refusal, SessionId, Space, Usage};
+use keelfs_base::limits::OBJECTS_MAX;
+
+impl Subtree<'_> {
+    /// The delegations that must end before this query is answered, as in [`State::blockers`]. `holder` is the client's
+    /// own session. A query about an inode outside waits for nothing, so the client cannot recall delegations there.
+    pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
+        match query.inode().map(|ino| self.translated(ino)) {
+            Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
+            Some(Err(_outside)) => Vec::new(),
+            None => self.state.blockers_within(self.root, query, holder),
+        }
+    }
+
+    /// The first of the [`Subtree::blockers`].
+    pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
+        self.blockers(query, holder).first().copied()
+    }
+
+    /// Answer a query of the client, as the client may see the answer.
+    pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
+        let mut query = query.clone();
+        // The answer depends on the names that lead to its inode, beside what it depends on for any client.
+        let mut path_dependencies = self.above.clone();
+        if let Some(ino) = query.inode_mut() {
+            let translation = self.translate(ino, &mut path_dependencies);
+            if let Err(refusal) = translation {
+                return Dependent::refused(refusal);
+            }
+        }
+
+        // An inode in a snapshot: ask the same directory in that snapshot's tree.
+        if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
+            let value =
+                self.state.answer_in_snapshot(ino, &query, |tree, query| self.in_tree(tree)?.answer(query).value);
+            return Dependent { value, dependencies: Some(path_dependencies) };
+        }
+
+        let answer = self.answer_inside(&query);
+        let answer_dependencies = self.state.dependencies(&query, &answer);
+        let value = answer.map(|answer| self.shown_answer(&query, answer));
+
+        // `shown_answer` may have counted the names of a file that lie within the directory. That count changes when
+        // any directory above any of the file's names is moved, which is too much for a cache to track.
+        let has_counted_links = !self.links.borrow().is_empty();
+        let dependencies = match answer_dependencies {
+            Some(more) if !has_counted_links => at_most(OBJECTS_MAX, path_dependencies.into_iter().chain(more)),
+            _ => None,
+        };
+        Dependent { value, dependencies }
+    }
+
+    /// Answer a query whose inode is translated already, and lies within the directory.
+    fn answer_inside(&self, query: &Query) -> Result<Answer, Refusal> {
+        match query {
+            _ if self.shows_all() => self.state.answer(query),
+            Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
+            // Like the root, the directory is its own parent.
+            Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
+            // The state answers with the parent of a file's first name. If the file also has names outside the
+            // directory, that parent may be outside, and must not be shown.
+            Query::Parent { .. } => match self.state.answer(query)? {
+                Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
+                parent => Ok(parent),
+            },
+            Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
+            // The usage of the whole tree is shown as zero, here and in `Query::Space`.
+            Query::Usage => Ok(Answer::Usage(Usage::default())),
+            // These answers name other clients, and files by their full paths.
+            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses | Query::Incidents => {
+                Err(Refusal::NotPermitted)
+            }
+            Query::SnapshotSizes | Query::SnapshotSettings | Query::HiddenSnapshots => Err(Refusal::NotPermitted),
+            // `answer` translates only one inode of a query, here `ino`. Further inodes are translated in these arms.
+            Query::Snapshots { ino, within } => {
+                let all = self.state.snapshots_with(*ino, self.translated(*within)?).into_iter();
+                Ok(Answer::Snapshots(all.filter_map(|entry| self.shown_snapshot(entry)).collect()))
+            }
+            Query::Differences { old, new, from } => {
+                self.state.differences(self.translated(*old)?, self.translated(*new)?, *from).map(Answer::Differences)
+            }
+            Query::Quotas { below, after, limit } => {
+                let quotas = self.state.quotas_below(*below, *after, *limit)?;
+                Ok(Answer::Quotas(quotas.into_iter().map(|quota| self.shown_quota(quota)).collect()))
+            }
+            Query::Details { ino } if *ino == self.root => self.root_details().map(Answer::Details),
+            Query::Path { ino } => self.path_inside(*ino).map(Answer::Bytes).ok_or(Refusal::NoSuchName),
+            Query::Space { .. } => match self.state.answer(query)? {
+                Answer::Space(space) => Ok(Answer::Space(Space { usage: Usage::default(), ..space })),
+                other => Ok(other),
+            },
+            Query::Lookup { .. }
+            | Query::Attributes { .. }
+            | Query::ReadLink { .. }
+            | Query::ReadDirectory { .. }
+            | Query::Xattr { .. }
+            | Query::ListXattrs { .. }
+            | Query::Content { .. }
+            | Query::Seek { .. }
+            | Query::EmptyBlock { .. }
+            | Query::TestLock { .. }
+            | Query::LockStanding { .. }
+            | Query::Details { .. } => self.state.answer(query),
+        }
+    }
+}
+
+/// Whether this attribute shows who uses a file.
+fn names_sessions(name: &[u8]) -> bool {
+    match syntax::virtual_name(name).and_then(Virtual::named) {
+        Some(Virtual::Owner | Virtual::Locks | Virtual::Info) => true,
+        Some(
+            Virtual::Version
+            | Virtual::Change
+            | Virtual::Cas
+            | Virtual::Stage
+            | Virtual::CasStaged
+            | Virtual::ReplaceIf
+            | Virtual::Ttl
+            | Virtual::Expires
+            | Virtual::DefaultTtl
+            | Virtual::Ephemeral
+            | Virtual::LockGen
+            | Virtual::Quota
+            | Virtual::Txn,
+        )
+        | None => false,
+    }
+}

@@ -1,0 +1,106 @@
+//! The parts of an answer, as a client sees them whose certificate is scoped to one directory ("the directory").
+//!
+//! For example, the directory is `/tenants/a`, and a file has the names `/tenants/a/f` and `/tenants/b/g`. The client
+//! sees the path `/f` and the link count 1: paths begin at the directory, and names outside are not counted.
+
+use super::translate::Subtree;
+use crate::state::touched::Object;
+use crate::{
+    Answer, Attributes, Details, FileKind, Ino, LockHolder, LogIndex, Query, QuotaUse, Refusal, SessionId,
+    SnapshotEntry,
+};
+use bytes::Bytes;
+use keelfs_base::limits::PATH_BYTES_MAX;
+
+impl Subtree<'_> {
+    /// An answer with the attributes that the client may see, and without the identity of another session's lock.
+    pub(super) fn shown_answer(&self, query: &Query, answer: Answer) -> Answer {
+        match answer {
+            Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
+            Answer::Lock(Some(holder)) if !is_own(query, &holder) => {
+                // No session and no process has the number 0.
+                Answer::Lock(Some(LockHolder { session: SessionId(0), pid: 0, ..holder }))
+            }
+            Answer::Bytes(_)
+            | Answer::Content(_)
+            | Answer::Offset(_)
+            | Answer::Lock(_)
+            | Answer::LockStanding(_)
+            | Answer::Usage(_)
+            | Answer::Sessions(_)
+            | Answer::Locks { .. }
+            | Answer::Space(_)
+            | Answer::Quotas(_)
+            | Answer::Delegations(_)
+            | Answer::Losses(_)
+            | Answer::Incidents(_)
+            | Answer::Snapshots(_)
+            | Answer::SnapshotSizes(_)
+            | Answer::SnapshotSettings(_)
+            | Answer::Differences(_)
+            | Answer::Details(_) => answer,
+        }
+    }
+
+    /// Attributes as the client may see them: the directory has the number of the root, and the link count of a file
+    /// omits the names outside.
+    pub fn shown(&self, attributes: Attributes) -> Attributes {
+        let is_root = attributes.ino == self.root;
+        let nlink = match attributes.kind {
+            FileKind::Directory => attributes.nlink,
+            _ if attributes.nlink <= 1 || self.shows_all() => attributes.nlink,
+            _ => *self.links.borrow_mut().entry(attributes.ino).or_insert_with(|| self.count_links(attributes.ino)),
+        };
+        Attributes { ino: if is_root { Ino::ROOT } else { attributes.ino }, nlink, ..attributes }
+    }
+
+    /// The number of an inode's names within the directory.
+    fn count_links(&self, ino: Ino) -> u32 {
+        let links = self.state.derived.all_links(ino);
+        u32::try_from(links.filter(|(parent, _)| self.branch.contains(*parent)).count()).unwrap_or(u32::MAX)
+    }
+
+    /// A snapshot as the client may see it. `None` if the client may not see the directory in that snapshot.
+    pub(super) fn shown_snapshot(&self, entry: SnapshotEntry) -> Option<SnapshotEntry> {
+        match self.answer(&Query::Attributes { ino: entry.directory.ino }).value {
+            Ok(Answer::Attributes(directory)) => Some(SnapshotEntry { directory, ..entry }),
+            _ => None,
+        }
+    }
+
+    /// One path of an inode, beginning at the directory. `None` if the inode has no such path, or the path is too long.
+    pub(super) fn path_inside(&self, ino: Ino) -> Option<Bytes> {
+        let names = self.names_to(ino)?.into_iter().rev().flat_map(|object| match object {
+            Object::Name(_, name) => [b"/", name.as_bytes()].concat(),
+            // `names_to` returns only names.
+            Object::Inode(_) => Vec::new(),
+        });
+        Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
+    }
+
+    /// A quota with a path that begins at the directory. Unlike in attributes, the directory keeps its real number
+    /// here: quotas are listed by inode number, and the client asks for the next page by the last number that it got.
+    pub(super) fn shown_quota(&self, quota: QuotaUse) -> QuotaUse {
+        let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
+            Some(b"") => Bytes::from_static(b"/"),
+            Some(inside) => Bytes::copy_from_slice(inside),
+            None => quota.path,
+        };
+        QuotaUse { path, ..quota }
+    }
+
+    /// The details of the directory itself. They say when it was last moved, which an incremental backup needs to know
+    /// for all directories above a file. The client cannot ask about the directories above its own, so a move of one of
+    /// those counts as a move of this directory.
+    pub(super) fn root_details(&self) -> Result<Details, Refusal> {
+        let details = self.state.details(self.root)?;
+        let above = self.state.derived.upwards(self.root).filter_map(|ino| self.state.inodes.get(&ino));
+        let moved = above.map(|directory| directory.moved()).fold(details.moved, LogIndex::max);
+        Ok(Details { moved, ..details })
+    }
+}
+
+/// Whether this lock belongs to the session that tests a lock with this query.
+fn is_own(query: &Query, holder: &LockHolder) -> bool {
+    matches!(query, Query::TestLock { session, .. } if *session == holder.session)
+}

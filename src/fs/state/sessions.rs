@@ -1,0 +1,78 @@
+//! The records of sessions, and the deadline at which each session ends if its client stays silent.
+//!
+//! The deadline is the time at which the session was last seen, plus its lifetime. For example, a session with a
+//! lifetime of 30 s that was last seen at the cluster time 100 s has the deadline 130 s.
+//!
+//! The index `session_deadlines` orders the sessions by deadline. So each change here that can move a deadline removes
+//! the old deadline from that index, and inserts the new one.
+
+use super::State;
+use super::delegations::{Delegation, Delegations};
+use super::records::Session;
+use crate::{ClusterTime, SessionId};
+use keelfs_base::limits::SESSION_TTL_NS;
+
+impl State {
+    /// When a session ends if it stays silent.
+    pub(crate) fn deadline_of(&self, id: SessionId, session: &Session) -> ClusterTime {
+        ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
+    }
+
+    /// How long a session may be silent, in nanoseconds: the lifetime that it has chosen for itself, or else that of
+    /// its delegation. `None` if the session has neither, and so has the default lifetime.
+    pub fn lifetime(&self, id: SessionId) -> Option<u64> {
+        self.lifetimes.get(&id).copied().or_else(|| Some(self.delegations.active.get(&id)?.lifetime_ns))
+    }
+
+    pub(crate) fn put_session(&mut self, id: SessionId, session: Session) {
+        let deadline = self.deadline_of(id, &session);
+        if let Some(old) = self.sessions.insert(id, session) {
+            let old_deadline = self.deadline_of(id, &old);
+            if old_deadline == deadline {
+                return;
+            }
+            self.derived.session_deadlines.remove(&(old_deadline, id));
+        }
+        self.derived.session_deadlines.insert((deadline, id));
+    }
+
+    pub(crate) fn remove_session(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.derived.session_deadlines.remove(&(self.deadline_of(id, &session), id));
+        // The lifetime goes last, because `deadline_of` has needed it to find the session in the index.
+        self.lifetimes.remove(&id);
+        Some(session)
+    }
+
+    /// Begin or change the delegation of a session, or end it with `None`.
+    pub(crate) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        // A delegation has its own lifetime, so the deadline of the session may change. The old deadline leaves the
+        // index here, and the new one is inserted at the end.
+        self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
+
+        let Delegations { active, shares, .. } = &mut self.delegations;
+        if let Some(delegation) = delegation {
+            active.insert(id, delegation);
+        } else if active.contains(&id) {
+            active.remove(&id);
+            // `shares` is ordered by inode, so the items of this session are scattered over the map. They are dropped
+            // by building the map anew from the items of the other sessions.
+            let old_shares = std::mem::take(shares);
+            let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
+            shares.extend(of_others.map(|(key, share)| (*key, *share)));
+        }
+
+        self.derived.session_deadlines.insert((self.deadline_of(id, session), id));
+    }
+
+    pub fn has_delegations(&self) -> bool {
+        self.delegations.active.len() > 0
+    }
+
+    /// The text that a client gave to describe its session. The session may have ended, if its replies are still kept.
+    pub fn session_label(&self, session: SessionId) -> Option<&str> {
+        let found = self.sessions.get(&session).or_else(|| self.outages.ended.get(&session));
+        found.map(|session| &*session.label)
+    }
+}

@@ -1,0 +1,81 @@
+//! The hash of the whole state, by which replicas find out whether they have diverged.
+//!
+//! Each map keeps a digest of its items up to date, so the hash only combines a few numbers. Nodes with different
+//! builds compare their hashes. So a part of the state counts only from the format that has introduced it: the quotas,
+//! for example, from format 5 on.
+
+use super::State;
+use super::hash::hash_of;
+use crate::{DELEGATIONS_FORMAT, FORMAT_MIN, OUTAGES_FORMAT, SNAPSHOTS_FORMAT};
+
+impl State {
+    /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
+    pub fn hash(&self) -> u128 {
+        // The witnesses and `early_deletion` are optional in every format. An absent part adds nothing, so that the
+        // hash equals that of the releases that do not know the part.
+        let mut hash = self.hash_by_format();
+        if let Some(witnesses) = &self.witnesses {
+            hash = hash_of(&(hash, witnesses));
+        }
+        if let Some(deletion) = self.snapshots.early_deletion {
+            hash = hash_of(&(hash, deletion));
+        }
+        hash
+    }
+
+    /// The hash of the parts that every state of this format has. Nodes with different builds compare hashes, so the
+    /// formula of a released format never changes. Each later format with a new part has extended the formula instead.
+    fn hash_by_format(&self) -> u128 {
+        let format = self.format;
+
+        // The parts from before delegations.
+        let oldest_parts = self.hash_of_oldest_parts();
+        let quotas = self.quotas.digest();
+        let next_token = self.locks.next_token();
+        let base = match format {
+            FORMAT_MIN => oldest_parts,
+            3..=4 => hash_of(&(oldest_parts, format)),
+            5 => hash_of(&(oldest_parts, format, quotas)),
+            6 => hash_of(&(oldest_parts, format, quotas, next_token)),
+            _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
+        };
+
+        // Each later format has added a part: delegations (9), snapshots (10), losses (11), corrections (12) and
+        // outages (13). The last arm is for format 11 and all later ones.
+        let delegations = self.delegations.digests();
+        match format {
+            ..DELEGATIONS_FORMAT => base,
+            DELEGATIONS_FORMAT => hash_of(&(base, delegations)),
+            SNAPSHOTS_FORMAT => hash_of(&(base, delegations, self.snapshots.digest())),
+            _ => {
+                let losses = self.delegations.losses.digest();
+                let hash = self.with_corrections(hash_of(&(base, delegations, self.snapshots.digest(), losses)));
+                if format < OUTAGES_FORMAT { hash } else { hash_of(&(hash, self.outages.digests())) }
+            }
+        }
+    }
+
+    /// Add the corrections to a hash. If there are none, the hash stays as it was in the formats before corrections.
+    pub(super) fn with_corrections(&self, hash: u128) -> u128 {
+        if self.corrections.len() == 0 { hash } else { hash_of(&(hash, self.corrections.digest())) }
+    }
+
+    /// The hash of the parts that the oldest format has.
+    fn hash_of_oldest_parts(&self) -> u128 {
+        hash_of(&(
+            (self.applied, self.cluster, self.wall, self.next_ino, self.next_node),
+            [
+                self.inodes.digest(),
+                self.dentries.digest(),
+                self.extents.digest(),
+                self.xattrs.digest(),
+                self.sessions.digest(),
+                self.replies.digest(),
+                self.orphans.digest(),
+                self.holds.digest(),
+                self.nodes.digest(),
+            ],
+            self.locks.hash(),
+        ))
+    }
+}
