@@ -1,0 +1,111 @@
+//! What other tasks see of the scrub: they request passes, and read the status.
+//!
+//! The node's status lists damage from three sources, each until no file needs the damaged body:
+//!
+//! * the findings of the current or last pass;
+//! * the *known damage*: unrepaired bodies that reads and earlier passes have found ([`super::known_damage`]);
+//! * the bodies that were missing when `keelfs recover` restarted the cluster ([`super::lost_bodies`]).
+
+use super::findings::{is_list_full, is_needed};
+use crate::parts::Parts;
+use crate::repair::scrub_progress::ScrubProgress;
+use keelfs_fs::LogIndex;
+use keelfs_protocol::{Finding, ScrubStatus};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// The most unrepaired entries that a pass remembers, so that it can drop their findings when their files are deleted.
+/// Damage in further entries is reported until the next pass.
+pub(super) const UNREPAIRED_MAX: usize = 10_000;
+
+/// A requested pass. The requests are numbered from 1.
+pub(super) struct Demand {
+    pub(super) number: u64,
+    pub(super) repair: bool,
+}
+
+/// An entry that a pass has left damaged.
+pub(super) struct UnrepairedEntry {
+    pub(super) index: u64,
+    /// The text of its finding.
+    pub(super) what: String,
+}
+
+/// The bodies that a recovery has [lost](crate::repair::lost).
+#[derive(Clone, Default)]
+pub(super) struct LostBodies {
+    pub(super) count: u64,
+    /// The findings of at most [`FINDINGS_MAX`](super::findings::FINDINGS_MAX) of these bodies.
+    pub(super) findings: Vec<Finding>,
+}
+
+/// What the scrub's task shares with other tasks: its findings, and the queue of requested passes.
+#[derive(Clone)]
+pub struct ScrubHandle {
+    /// The counts and findings of the current or last pass.
+    pub(super) status: Arc<Mutex<ScrubStatus>>,
+    /// The known damage, of at most [`FINDINGS_MAX`](super::findings::FINDINGS_MAX) bodies.
+    pub(super) known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
+    /// The entries that the current or last pass has left damaged, at most [`UNREPAIRED_MAX`]. Each of them counts once
+    /// in `status.damaged`.
+    pub(super) unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
+    pub(super) lost: Arc<Mutex<LostBodies>>,
+    pub(super) progress: Arc<Mutex<ScrubProgress>>,
+    /// The number of the last requested pass.
+    pub(super) demanded: Arc<Mutex<u64>>,
+    pub(super) demands: mpsc::Sender<Demand>,
+}
+
+impl ScrubHandle {
+    /// The status of the current or last pass, together with the lost bodies and the known damage.
+    pub fn status(&self, parts: &Parts) -> ScrubStatus {
+        self.forget_unneeded(parts);
+        let mut status = self.status.lock().clone();
+        let lost = self.lost.lock().clone();
+        let mut known = self.known.lock();
+        known.retain(|index, _| parts.needs_body(*index));
+
+        for finding in lost.findings.iter().chain(known.values()) {
+            let is_listed = status.findings.iter().any(|listed| listed.what == finding.what);
+            if !is_listed && !is_list_full(&status) {
+                status.findings.push(finding.clone());
+            }
+        }
+
+        // So far, `damaged` is only the count of the pass: its repaired (`mended`) and its unrepaired parts. It must
+        // also include the lost bodies and the known damage, which the pass may not have reached yet. But one body can
+        // be lost, known to be damaged, and among the findings, so the sum of these three counts would be too high. The
+        // largest of them is a lower bound.
+        let unrepaired_findings = status.findings.iter().filter(|finding| !finding.mended).count();
+        let unrepaired_at_least = lost.count.max(unrepaired_findings as u64).max(known.len() as u64);
+        status.damaged = status.damaged.max(status.mended + unrepaired_at_least);
+        status
+    }
+
+    /// Remove the findings about entries that are no longer needed. So a warning ends when the damaged files are
+    /// deleted, and not only with the next pass.
+    fn forget_unneeded(&self, parts: &Parts) {
+        let mut status = self.status.lock();
+        for unneeded in self.unrepaired.lock().extract_if(.., |entry| !is_needed(parts, entry.index)) {
+            status.damaged -= 1;
+            status.findings.retain(|finding| finding.what != unneeded.what);
+        }
+    }
+
+    /// When a pass last ended, in seconds since 1970. `None`: none has ended yet.
+    pub fn ended_seconds(&self) -> Option<u64> {
+        self.progress.lock().ended_seconds
+    }
+
+    /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`:
+    /// too many are waiting.
+    pub fn demand(&self, repair: bool) -> Option<u64> {
+        let mut demanded = self.demanded.lock();
+        let number = *demanded + 1;
+        self.demands.try_send(Demand { number, repair }).ok()?;
+        *demanded = number;
+        Some(number)
+    }
+}

@@ -1,0 +1,92 @@
+//! The scrub reads and verifies everything that is stored, before it is needed.
+//!
+//! A disk can damage data that nobody reads for years, until the other copies are damaged too. So a *pass* of the scrub
+//! reads the log, the bodies to which files refer, and the newest Raft snapshot, in this order, from the disk and not
+//! from the page cache. Each damaged or missing part is a *finding*, and is repaired at once: entries and bodies are
+//! fetched from peers and appended again, and a snapshot is built from the state in memory.
+//!
+//! The daily pass reads slowly, so that the disk has little additional work, and continues after a restart. A pass that
+//! a user has requested covers everything at full speed, and may be asked not to repair.
+//!
+//! This file starts the passes. [`pass`] reads and verifies, [`repairs`] repairs, and [`findings`] describes the
+//! damage. Other tasks request passes and get the status through the [`handle`].
+//!
+//! Deliberately absent: a check of the headers and trailers of segment files. The next start reads them, and needs only
+//! one of the two for each segment. If both are damaged, the node refuses to start, but no data is lost, because every
+//! entry is on a majority of the nodes.
+
+mod findings;
+mod handle;
+mod known_damage;
+mod lost_bodies;
+mod pass;
+mod repairs;
+
+pub use handle::ScrubHandle;
+
+use super::scrub_progress::ScrubProgress;
+use crate::parts::Parts;
+use crate::storage::machine::Raft;
+use futures_util::TryFutureExt;
+use handle::Demand;
+use pass::Pass;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// The time from the start of the process to the first pass, unless one was interrupted.
+const FIRST_AFTER: Duration = Duration::from_secs(300);
+/// The time from the beginning of one pass to the next one.
+const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// The most requested passes that wait.
+const DEMANDS_MAX: usize = 4;
+
+/// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
+/// rate of 0, there is no daily pass.
+pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
+    let (demands, queue) = mpsc::channel(DEMANDS_MAX);
+    let handle = ScrubHandle {
+        status: Arc::default(),
+        known: Arc::default(),
+        unrepaired: Arc::default(),
+        lost: Arc::default(),
+        progress: Arc::default(),
+        demanded: Arc::default(),
+        demands,
+    };
+    let stop = parts.stop.clone();
+    let shared = handle.clone();
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
+        futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, queue))
+    }));
+    handle
+}
+
+/// Run the daily passes and the requested ones, one at a time.
+async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut queue: mpsc::Receiver<Demand>) {
+    let ScrubHandle { status, progress, .. } = shared;
+    let loaded = ScrubProgress::load(&parts.log).await;
+    *progress.lock() = loaded;
+    let was_interrupted = loaded.next.is_some();
+    let mut next_daily_pass = Instant::now() + if was_interrupted { Duration::ZERO } else { FIRST_AFTER };
+    loop {
+        let pass_when_due = async {
+            tokio::time::sleep_until(next_daily_pass.into()).await;
+            next_daily_pass = Instant::now() + PASS_EVERY;
+            // If a restart has interrupted a daily pass, this pass continues at the saved position.
+            let saved_progress = *progress.lock();
+            Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(saved_progress).await;
+        };
+        // A request cancels a daily pass that is in progress. The daily pass is not resumed afterwards, because the
+        // requested pass has verified everything.
+        tokio::select! {
+            () = pass_when_due, if rate > 0 => {}
+            demand = queue.recv() => {
+                let Some(Demand { number, repair }) = demand else { return };
+                Pass { raft, parts, shared, repair, rate: None }.run(ScrubProgress::default()).await;
+                status.lock().demand_done = number;
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! One pass of the scrub: it verifies the stored entries, looks for missing bodies, and verifies the Raft snapshot.
+//!
+//! For example, the pass finds a wrong checksum in entry 42. It has the entry repaired ([`super::repairs`]), adds a
+//! finding to the status, and continues with entry 43. Files are deleted and entries purged while the pass runs. So a
+//! part that cannot be read is reported only if it was repaired, or is still needed.
+
+use super::findings::{add_finding, files_of, is_list_full, is_needed, verify_snapshot};
+use super::handle::{ScrubHandle, UNREPAIRED_MAX, UnrepairedEntry};
+use crate::base::blocking::blocking;
+use crate::parts::Parts;
+use crate::repair::bodies::{ALL_COMMITTED, missing};
+use crate::repair::dead_bodies;
+use crate::repair::scrub_progress::ScrubProgress;
+use crate::storage::machine::Raft;
+use keelfs_fs::LogIndex;
+use keelfs_log::{ReadAhead, StorageError};
+use keelfs_protocol::{Finding, ScrubStatus};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// How often the daily pass saves its progress.
+const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One pass over everything that is stored.
+pub(super) struct Pass<'s> {
+    pub(super) raft: &'s Raft,
+    pub(super) parts: &'s Parts,
+    pub(super) shared: &'s ScrubHandle,
+    /// Whether damage is repaired, or only reported.
+    pub(super) repair: bool,
+    /// Bytes per second. `None`: full speed.
+    pub(super) rate: Option<u64>,
+}
+
+/// What has become of a damaged entry or body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DamageOutcome {
+    Repaired,
+    Unrepaired,
+    /// Nothing needs the entry or body any more, so it is not reported.
+    Unneeded,
+}
+
+impl Pass<'_> {
+    /// Run the pass to its end, beginning at `from`.
+    pub(super) async fn run(&self, from: ScrubProgress) {
+        // Reset the status. A pass that continues after a restart has lost its earlier findings, but has saved how many
+        // of them were unrepaired, and counts on from that number.
+        {
+            let mut status = self.shared.status.lock();
+            self.shared.unrepaired.lock().clear();
+            *status = ScrubStatus {
+                running: true,
+                passes: status.passes,
+                demand_done: status.demand_done,
+                damaged: from.unrepaired,
+                ..ScrubStatus::default()
+            };
+        }
+
+        self.check_records(from.next.unwrap_or(0)).await;
+        self.check_missing_bodies().await;
+        self.check_snapshot().await;
+        self.shared.forget_repaired(self.parts).await;
+
+        let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
+        self.save_progress(ScrubProgress { ended_seconds, ..ScrubProgress::default() }).await;
+        let mut status = self.shared.status.lock();
+        status.running = false;
+        status.passes += 1;
+        if status.damaged > 0 {
+            tracing::warn!("the scrub found {} damaged parts and repaired {} of them", status.damaged, status.mended);
+        }
+    }
+
+    async fn save_progress(&self, progress: ScrubProgress) {
+        *self.shared.progress.lock() = progress;
+        progress.save(&self.parts.log).await;
+    }
+
+    /// The progress of this pass when it is about to verify the entry `index`.
+    fn progress_at(&self, index: u64) -> ScrubProgress {
+        let status = self.shared.status.lock();
+        ScrubProgress { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.progress.lock() }
+    }
+
+    /// Verify the stored entries and bodies from the index `first` on.
+    async fn check_records(&self, first: u64) {
+        let log = &self.parts.log;
+        // The end is fixed now, because the log may grow faster than a pass reads. If the log has no last entry, no
+        // limit is set, and whatever is stored is verified.
+        let last = log.state().last.map_or(u64::MAX, |id| id.index);
+        let mut next = log.next_stored(first);
+        let mut ahead = ReadAhead::default();
+        let is_daily_pass = self.rate.is_some();
+        let mut saved_at = Instant::now();
+        while let Some(index) = next.filter(|index| *index <= last) {
+            next = log.next_stored(index + 1);
+            if is_daily_pass && saved_at.elapsed() >= SAVE_PROGRESS_INTERVAL {
+                self.save_progress(self.progress_at(index)).await;
+                saved_at = Instant::now();
+            }
+            if !is_needed(self.parts, index) {
+                continue;
+            }
+
+            // The buffer `ahead` moves to the blocking thread, and comes back with the result.
+            let reading = log.clone();
+            let read = blocking(move || {
+                let verified = reading.verify_with_read_ahead(index, &mut ahead);
+                Ok((ahead, verified))
+            });
+            let verified;
+            (ahead, verified) = match read.await {
+                Ok(returned) => returned,
+                Err(e) => {
+                    tracing::error!("the scrub has failed: {e}");
+                    return;
+                }
+            };
+
+            match verified {
+                Ok(bytes) => {
+                    self.pace(bytes).await;
+                    let mut status = self.shared.status.lock();
+                    status.records += 1;
+                    status.bytes += bytes;
+                }
+                Err(damage) => {
+                    self.handle_damage(index, damage).await;
+                }
+            }
+        }
+    }
+
+    /// Find the bodies that this node needs, and that the log lacks entirely. They are handled in batches.
+    async fn check_missing_bodies(&self) {
+        let mut from = LogIndex(0);
+        loop {
+            let state = self.parts.published.state();
+            from = from.max(self.parts.retention.first_needed(&state));
+            let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await.unwrap_or_default();
+            let Some(last) = missing.last() else { return };
+            from = LogIndex(last + 1);
+
+            let mut has_repaired = false;
+            let mut has_failed = false;
+            for index in missing {
+                // The files may have been deleted since the state was read, and the body freed.
+                if is_needed(self.parts, index) {
+                    match self.handle_damage(index, StorageError::NoBody { index }).await {
+                        DamageOutcome::Repaired => has_repaired = true,
+                        DamageOutcome::Unrepaired => has_failed = true,
+                        DamageOutcome::Unneeded => {}
+                    }
+                    self.pace(self.parts.log.body_length(index).unwrap_or(0).into()).await;
+                }
+            }
+            if self.repair && has_failed && !has_repaired {
+                // No node has sent any body of this batch, so give up. The next pass asks again.
+                return;
+            }
+        }
+    }
+
+    /// Repair a damaged entry or body if this pass repairs, and record the finding.
+    async fn handle_damage(&self, index: u64, damage: StorageError) -> DamageOutcome {
+        let repaired = if self.repair { self.repair(index, &damage).await } else { false };
+        if !repaired && !is_needed(self.parts, index) {
+            return DamageOutcome::Unneeded;
+        }
+        // A node that is too full to catch up frees bodies that its own state still needs, if the leader calls them
+        // dead: no file refers to them in the leader's newer state. Such a missing body is no damage.
+        let is_missing = matches!(damage, StorageError::NoBody { .. });
+        if !repaired && is_missing && dead_bodies::is_dead(self.parts, index).await {
+            return DamageOutcome::Unneeded;
+        }
+
+        let mut files = Vec::new();
+        if !is_list_full(&self.shared.status.lock()) {
+            files = files_of(self.parts, LogIndex(index)).await;
+            tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
+        }
+        let finding = Finding { what: damage.to_string(), files, mended: repaired };
+        if repaired {
+            self.shared.known.lock().remove(&LogIndex(index));
+        } else if self.parts.needs_body(LogIndex(index)) {
+            // The known damage lists only bodies that files need. Other damage in an unpurged entry is only a finding
+            // of this pass.
+            self.shared.add_known(self.parts, LogIndex(index), finding.clone()).await;
+        }
+
+        add_finding(&mut self.shared.status.lock(), finding);
+        let mut unrepaired = self.shared.unrepaired.lock();
+        if !repaired && unrepaired.len() < UNREPAIRED_MAX {
+            unrepaired.push(UnrepairedEntry { index, what: damage.to_string() });
+        }
+        if repaired { DamageOutcome::Repaired } else { DamageOutcome::Unrepaired }
+    }
+
+    /// Verify the newest Raft snapshot, and replace it if it is damaged.
+    async fn check_snapshot(&self) {
+        match verify_snapshot(&self.parts.log).await {
+            Ok(bytes) => {
+                self.pace(bytes).await;
+                self.shared.status.lock().bytes += bytes;
+            }
+            Err(damage) => {
+                let repaired = if self.repair { self.rebuild_snapshot().await } else { false };
+                tracing::warn!("the scrub found: {damage}; replaced: {repaired}");
+                let finding = Finding { what: damage.to_string(), files: Vec::new(), mended: repaired };
+                add_finding(&mut self.shared.status.lock(), finding);
+            }
+        }
+    }
+
+    /// Wait as long as reading so many bytes takes at the rate of this pass.
+    async fn pace(&self, bytes: u64) {
+        match self.rate {
+            Some(rate) => tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64)).await,
+            None => tokio::task::yield_now().await,
+        }
+    }
+}
