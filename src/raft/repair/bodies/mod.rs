@@ -1,0 +1,27 @@
+//! Copies the bodies of entries from one node to another.
+//!
+//! A node needs this when it receives a Raft snapshot, which refers to bodies but does not contain them, and when one
+//! of its own bodies is damaged. A body is identified by the index of its entry, which is the same on all nodes, so any
+//! node that has the body can send it. The sender verifies its checksums when it reads the body.
+//!
+//! A body is *live* while a file refers to it, and *dead* afterwards. For example, a [`Fetcher`] asks for the bodies 41
+//! and 42. The peer sends body 41, but says that body 42 is dead at index 90: no file refers to it in the committed
+//! state after entry 90. The receiver can do without body 42, even if a file still refers to it in the receiver's older
+//! state. A linearizable read waits until all completed changes are applied, including entry 90, and so never needs
+//! body 42.
+//!
+//! A witness frees even live bodies, up to its *horizon*: the index up to which enough data nodes have them. It reports
+//! such a body as unreadable, and never as dead, so that the receiver asks another node.
+//!
+//! [`search`] finds the bodies that a log lacks, [`fetcher`] asks the peers for them, and [`sender`] responds on the
+//! peer. [`damaged`] uses a fetcher to replace a single damaged body.
+
+mod damaged;
+mod fetcher;
+mod search;
+mod sender;
+
+pub use damaged::{fetch_body, repair_body};
+pub use fetcher::Fetcher;
+pub use search::{ALL_COMMITTED, all_missing, missing};
+pub use sender::serve;
