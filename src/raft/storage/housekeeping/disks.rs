@@ -1,0 +1,100 @@
+//! Keeps a node working when its disk fills up.
+//!
+//! Each round measures the disk, and a leader whose disk is full transfers leadership to a node with space. Beside the
+//! rounds, the node refills the space that the log sets aside for a full disk.
+
+use super::task::{Housekeeping, INTERVAL, LastRounds};
+use crate::base::blocking::{blocking, io_error};
+use crate::base::pauses::until_next;
+use crate::members::disks::{Decision, SILENT_AFTER};
+use crate::members::progress;
+use crate::members::voters::Voters;
+use crate::parts::Parts;
+use std::time::Duration;
+
+/// How often the *reserve*, the space that the log sets aside for a full disk, is checked while entries arrive. An idle
+/// node checks it every [`INTERVAL`].
+const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Housekeeping {
+    /// Measure the disk, and log when it has become full or has space again.
+    pub(super) fn measure_disk(&self, last: &mut LastRounds) {
+        let is_full = self.parts.disks.is_full();
+        let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
+        match (last.is_full, is_full) {
+            (false, true) if is_witness => {
+                tracing::error!("storage full: this witness accepts no more data; see `keelfs status`")
+            }
+            (false, true) => tracing::error!(
+                "storage full: this node accepts no more data; delete files, or free space on the file system of its data \
+                 directory"
+            ),
+            (true, false) => tracing::info!("there is space on the disk again"),
+            _ => {}
+        }
+        last.is_full = is_full;
+        last.is_short = self.parts.disks.is_nearly_full();
+    }
+
+    /// Record for the status how many bytes each member has to catch up. Only a leader knows that.
+    pub(super) fn record_lags(&self) {
+        let Parts { own, log, disks, published, catching_up, .. } = &*self.parts;
+        let metrics = self.parts.metrics.now();
+        let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
+        // A member that is full, or too silent to report its space, is not catching up.
+        lags.retain(|node, _| disks.has_space(*node));
+        catching_up.note_lags(*own, &lags);
+    }
+
+    /// A leader with a full disk transfers leadership to a node with space.
+    pub(super) async fn transfer_if_full(&self) {
+        let Parts { disks, leases, .. } = &*self.parts;
+        let metrics = self.parts.metrics.now();
+        if !metrics.state.is_leader() {
+            disks.forget_leadership();
+            return;
+        }
+
+        // A leader tries to hand over only for a limited time, an *attempt*. If no node takes over, it pauses before
+        // the next attempt. An attempt begins in one of two ways:
+        // * This function finds the disk full. `begin_transfer` then returns `true`, except during the pause.
+        // * A proposal has found the disk full, and `is_transferring` reports its attempt. A proposal also counts the
+        //   bytes in flight, so it can find the disk full although this function does not.
+        let voters = Voters::of(&metrics.membership_config);
+        let bytes_in_flight = 0;
+        let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
+        let is_attempt_running = should_transfer && disks.begin_transfer();
+        if (is_attempt_running || disks.is_transferring())
+            && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
+        {
+            tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
+            // The leases that this leader has given must end before another node leads.
+            leases.end_promises().await;
+            let _ = self.raft.trigger().transfer_leader(successor).await;
+        }
+    }
+
+    /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because
+    /// reclaiming takes long, and the disk may become full meanwhile.
+    ///
+    /// A thread of tokio's pool for blocking work ends when it has been idle for a while, and frequent checks in that
+    /// pool would prevent that. So only refilling uses the pool. The check opens no file, and runs on this thread.
+    pub(super) async fn keep_reserve(&self) {
+        let mut appended = self.parts.appended.subscribe();
+        loop {
+            if self.parts.log.is_reserve_incomplete() {
+                let log = self.parts.log.clone();
+                if let Err(e) = blocking(move || log.replenish().map_err(io_error)).await {
+                    tracing::error!("cannot fill the reserve of disk space: {e}");
+                }
+            }
+            // Wait for a new entry, or for the interval. The sleep then keeps a busy node from checking after each
+            // entry.
+            tokio::select! {
+                _ = appended.changed() => {}
+                () = until_next(INTERVAL) => {}
+            }
+            tokio::time::sleep(RESERVE_INTERVAL).await;
+        }
+    }
+}

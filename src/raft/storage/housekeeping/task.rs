@@ -1,0 +1,93 @@
+//! The task of housekeeping, and what it remembers from one round to the next.
+
+use crate::base::settings::Tuning;
+use crate::parts::Parts;
+use crate::storage::machine::Raft;
+use keelfs_fs::LogIndex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often the task checks what is due.
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
+/// Writes have paused if the log has grown by less than `PAUSE_BYTES` within `PAUSE_TIME`.
+pub(super) const PAUSE_BYTES: u64 = 1 << 20;
+pub(super) const PAUSE_TIME: Duration = Duration::from_secs(10);
+
+/// The task that keeps house for one replica.
+pub struct Housekeeping {
+    pub raft: Raft,
+    pub parts: Arc<Parts>,
+    pub tuning: Tuning,
+}
+
+/// What the earlier rounds of the task have found and done.
+pub(super) struct LastRounds {
+    /// The last purged entry that a round has seen. A further purge makes reclaiming due.
+    pub(super) purged: u64,
+    pub(super) reclaimed: LastReclaim,
+    /// When a snapshot was last triggered.
+    pub(super) snapshot_at: Instant,
+    /// Since when a snapshot has waited for this node's slot.
+    pub(super) due_since: Option<Instant>,
+    /// The last snapshot and membership that were found to give this node the same address. They need not be compared
+    /// again ([`Housekeeping::leads_with_stale_snapshot`]).
+    pub(super) same_address: Option<ComparedIndexes>,
+    /// The disk was full at the last check.
+    pub(super) is_full: bool,
+    /// Space was short at the last check: the disk was full or nearly full.
+    pub(super) is_short: bool,
+    /// When the log had last grown by [`PAUSE_BYTES`].
+    pub(super) grown_at: Instant,
+    /// The index that was applied at `grown_at`.
+    pub(super) grown_to: u64,
+}
+
+impl LastRounds {
+    /// For a task that starts at the time `at`, when the entry `applied` is applied.
+    pub(super) fn new(at: Instant, applied: LogIndex) -> LastRounds {
+        let reclaimed = LastReclaim {
+            at,
+            applied,
+            first_needed: LogIndex(0),
+            took: Duration::ZERO,
+            can_compact_more: false,
+            kept_for_backups: false,
+        };
+        LastRounds {
+            purged: 0,
+            reclaimed,
+            snapshot_at: at,
+            due_since: None,
+            same_address: None,
+            is_full: false,
+            is_short: false,
+            grown_at: at,
+            grown_to: applied.0,
+        }
+    }
+
+    pub(super) fn have_writes_paused(&self) -> bool {
+        self.grown_at.elapsed() >= PAUSE_TIME
+    }
+}
+
+/// The log indexes of a snapshot and of a later membership.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct ComparedIndexes {
+    pub(super) snapshot: u64,
+    pub(super) membership: u64,
+}
+
+/// The last time that space was reclaimed.
+pub(super) struct LastReclaim {
+    pub(super) at: Instant,
+    /// The index of the state that told which bodies are needed.
+    pub(super) applied: LogIndex,
+    /// No body below this index was needed. It is just above the horizon on a witness, and 0 on a data node.
+    pub(super) first_needed: LogIndex,
+    pub(super) took: Duration,
+    /// One call moves only a limited number of bytes, and more remains to be compacted.
+    pub(super) can_compact_more: bool,
+    /// Some bodies were kept only because backups read them.
+    pub(super) kept_for_backups: bool,
+}
