@@ -11,24 +11,27 @@
 //! * A committed entry waits here until each node and mount with a [lease](crate::leases) has heard of the entry.
 //! * Entries are applied in batches. A batch is published before its proposers get their replies, so a client that has
 //!   a reply finds its effect. Cost: the first entry of a batch waits for the last one, some microseconds for each.
+//!
+//! [`builder`] writes a Raft snapshot, and [`install`] replaces the state with that of a Raft snapshot.
 
-use super::snapshot::{self, Received, SnapshotData};
-use crate::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
-use crate::base::errors::storage_error;
+mod builder;
+mod install;
+
+use super::snapshot::{self, SnapshotData};
+use crate::base::blocking::{blocking, compute};
 use crate::base::payload::StoredMeta;
 use crate::base::published;
 use crate::base::types::*;
 use crate::parts::Parts;
+use builder::{Builder, is_damage, on_disk};
 use futures_util::{Stream, StreamExt};
 use keelfs_fs::{Command, FORMAT, LogIndex, Request, SessionId, Stamp, State};
-use keelfs_log::{Log, StorageError};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OwnedMutexGuard;
 
 /// openraft with this state machine.
 pub type Raft = openraft::Raft<Types, Machine>;
@@ -56,7 +59,7 @@ impl Machine {
     pub fn new(parts: Arc<Parts>, loaded: SnapshotMeta) -> Machine {
         let state = State::clone(&parts.published.state());
         let machine = Machine { state, meta: loaded, parts };
-        machine.note_loaded_stamp();
+        machine.publish_loaded_stamp();
         machine
     }
 
@@ -65,7 +68,7 @@ impl Machine {
     ///
     /// The Raft snapshot contains the cluster time, but not which entry has set it. So the stamp gets the index 0,
     /// which means unknown, and the term of the Raft snapshot's last entry.
-    fn note_loaded_stamp(&self) {
+    fn publish_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
             let term = last.leader_id.term;
             let cluster = self.state.cluster_time();
@@ -167,49 +170,6 @@ impl Machine {
     pub fn current(&mut self) -> Option<(StoredMeta, State)> {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
-
-    /// Before a peer's Raft snapshot is installed, record durably that all applied entries are committed.
-    ///
-    /// The log knows only the entries up to its recorded commit index to be right. When it is purged for a peer's Raft
-    /// snapshot, it may remove all later entries with their bodies ([`Log::purge`]). The recorded index can lag behind
-    /// the applied one, also after a power failure. The log would then remove bodies of applied entries, which the
-    /// peer's state may need, and which the install has not fetched.
-    async fn save_applied_as_committed(&self) -> io::Result<()> {
-        let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
-        if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
-            self.parts.log.save_committed(Some(last));
-        }
-        // An empty append makes everything before it durable.
-        durable(|done| self.parts.log.append(Vec::new(), done)).await
-    }
-
-    /// Make a peer's Raft snapshot the newest one, by renaming its temporary file, and purge the entries that it
-    /// covers. Returns its state, and the lock that keeps its bodies from being freed.
-    async fn place_received(
-        &self,
-        meta: &SnapshotMeta,
-        received: Received,
-    ) -> io::Result<(State, OwnedMutexGuard<()>)> {
-        let Received { state, may_lack, staged, space } = received;
-        if meta.last_log_id.map(entry_id) != Some(staged.last()) {
-            return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
-        }
-        self.save_applied_as_committed().await?;
-
-        let log = self.parts.log.clone();
-        let first = self.parts.retention.first_needed(&state);
-        let placed = blocking(move || {
-            snapshot::check_bodies(&log, &state, first, &may_lack)?;
-            log.place_snapshot(staged).map_err(io_error)?;
-            Ok(state)
-        });
-        let state = self.parts.failure.report_storage_error(placed.await)?;
-
-        if let Some(last) = &meta.last_log_id {
-            durable(|done| self.parts.log.purge(entry_id(*last), done)).await?;
-        }
-        Ok((state, space))
-    }
 }
 
 impl RaftStateMachine<Types> for Machine {
@@ -242,44 +202,8 @@ impl RaftStateMachine<Types> for Machine {
         Builder { meta, state: self.state.clone(), parts: self.parts.clone() }
     }
 
-    /// Replace the state with that of a Raft snapshot.
-    ///
-    /// By now openraft has removed the entries that contradict the Raft snapshot, and the bodies are durable. One
-    /// rename makes the file the newest snapshot, and only then does the state change. So a crash leaves either the old
-    /// or the new state.
-    ///
-    /// Between the rename and the change of the state, the log purges the entries that the Raft snapshot covers,
-    /// although openraft would do so later. For example, this log may still have an entry 42 that was never committed,
-    /// while the new state refers to the body of the committed entry 42, which was fetched. Until the purge, a reader
-    /// of body 42 would get the body of the wrong entry.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let (state, space) = match data {
-            // At its start, openraft installs the snapshot on disk if that is newer than the state. No bodies were
-            // fetched for it, so there is no lock that keeps them from being freed.
-            SnapshotData::OnDisk(source) => {
-                let log = self.parts.log.clone();
-                (blocking(move || snapshot::adopt(&source, &log)).await?, None)
-            }
-            SnapshotData::Received(received) => {
-                let (state, space) = self.place_received(meta, *received).await?;
-                (state, Some(space))
-            }
-        };
-
-        let before = self.state.applied().0;
-        self.parts.published.publish(&state, &[(state.applied(), state.hash())]);
-        self.parts.published.history.restart(state.applied());
-        // Tell the leases that the state was replaced, so that no client keeps an answer that the new state outdates.
-        if let Some(last) = &meta.last_log_id {
-            self.parts.leases.replace(entry_id(*last));
-        }
-        self.state = state;
-        self.meta = meta.clone();
-        self.note_loaded_stamp();
-        // Only now does the published state refer to the new bodies, so other tasks may free unused bodies again.
-        drop(space);
-        tracing::info!("installed a snapshot: applied {before} before, {} now", self.state.applied().0);
-        Ok(())
+        self.replace_state(meta, data).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
@@ -322,58 +246,4 @@ fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;
     if command.delivery().is_swap { NO_SESSION } else { *session }
-}
-
-/// Describe the newest Raft snapshot of this log to openraft. `newest` is its metadata, or `None` if there is no
-/// snapshot.
-fn on_disk(log: &Log, newest: Option<&StoredMeta>) -> io::Result<Snapshot<SnapshotData>> {
-    let meta = newest.map(StoredMeta::snapshot_meta).transpose().map_err(io_error)?.unwrap_or_default();
-    Ok(Snapshot { meta, snapshot: SnapshotData::OnDisk(log.clone()) })
-}
-
-fn is_damage(error: &io::Error) -> bool {
-    matches!(storage_error(error), Some(StorageError::Damaged { .. }))
-}
-
-/// Writes a Raft snapshot of a state, while apply continues.
-pub struct Builder {
-    /// `None`: no entry is applied, so there is nothing to write.
-    meta: Option<StoredMeta>,
-    state: State,
-    parts: Arc<Parts>,
-}
-
-impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = SnapshotData;
-
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot<SnapshotData>> {
-        let Parts { log, failure, .. } = &*self.parts;
-        let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
-        // openraft may apply an entry before it is durable here. The Raft snapshot will refer to the entry's body, so
-        // sync the log first, with an empty append.
-        durable(|done| log.append(Vec::new(), done)).await?;
-
-        let written = {
-            let log = log.clone();
-            let state = self.state.clone();
-            let meta = meta.clone();
-            in_background(move || snapshot::write(&log, &meta, &state)).await
-        };
-        match written {
-            // Returning an error would end the node, although a later try may find space. So openraft gets the former
-            // Raft snapshot as the result, and the log keeps the entries after it. If the former one is damaged,
-            // openraft is told that there is no Raft snapshot.
-            Err(e) if is_full(&e) => {
-                tracing::warn!("no space for a snapshot: {e}");
-                match snapshot::newest(log) {
-                    Err(damage) if is_damage(&damage) => on_disk(log, None),
-                    newest => on_disk(log, newest?.as_ref()),
-                }
-            }
-            written => {
-                failure.report_storage_error(written)?;
-                on_disk(log, Some(&meta))
-            }
-        }
-    }
 }
