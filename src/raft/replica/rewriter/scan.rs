@@ -1,0 +1,83 @@
+//! Looks for what is worth a rewrite.
+//!
+//! A scan measures the room on disks and in memory, and updates the tracker, which lists the fragmented windows. If a
+//! disk is short of space ([`ROOM_BYTES`]), the scan also plans an evacuation. For example, files use only 4 KiB of a
+//! body of 1 MiB: a rewrite of these 4 KiB lets the log free the whole body.
+
+use super::task::{Rewriter, ScannedAt};
+use crate::base::blocking::compute;
+use keelfs_fs::{LogIndex, Rewrite};
+use std::time::{Duration, Instant};
+
+/// From the start of a scan to the next one, at least so many times the duration of the scan passes.
+const SCAN_INTERVAL_FACTOR: u32 = 30;
+/// A disk is short of space with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
+const ROOM_BYTES: u64 = 1 << 30;
+const ROOM_PARTS: u64 = 4;
+/// One evacuation may write an eighth of the free space, within these limits. On a full disk, it uses the *reserve*,
+/// the space that the log has set aside for that case.
+const EVACUATION_BYTES_MIN: u64 = 4 << 20;
+const EVACUATION_BYTES_MAX: u64 = 256 << 20;
+/// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
+const RESERVE_BYTES_MIN: u64 = 32 << 20;
+/// Snapshots of the tree keep the extents that a rewrite replaces, which takes memory. The memory that is left for this
+/// is counted again after so long.
+const COUNT_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Rewriter<'_> {
+    /// Scan the files and update the tracker, if that is due and something may have changed. Returns the rewrites of an
+    /// evacuation, if a disk is short of space.
+    pub(super) fn scan_if_due(&mut self) -> Vec<Rewrite> {
+        let began = Instant::now();
+        let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
+        // With the same indexes, another scan would find nothing new. But while a disk is short of space, scans go on:
+        // space may have been freed, or the next evacuation may have become due.
+        let is_unchanged = current == self.scanned && self.has_space;
+        if began < self.next_scan || is_unchanged {
+            return Vec::new();
+        }
+        let evacuation = compute(|| {
+            self.measure_room();
+            let has_visited_all_extents = self.with_policy(|policy, tracker| tracker.update(policy));
+            if has_visited_all_extents {
+                self.nothing_to_evacuate_at = None;
+            }
+            self.plan_evacuation()
+        });
+        self.scanned = current;
+        self.next_scan = began + SCAN_INTERVAL_FACTOR * began.elapsed();
+        evacuation
+    }
+
+    /// Update `has_space`, and from time to time `spare_memory`.
+    fn measure_room(&mut self) {
+        let parts = &self.replica.parts;
+        let needed = if self.is_eager { 0 } else { ROOM_BYTES.max(parts.log.bytes_on_disk() / ROOM_PARTS) };
+        self.has_space = parts.disks.least_free() > needed;
+        if Instant::now() >= self.next_count {
+            self.spare_memory = self.replica.state().spare_snapshot_memory();
+            self.next_count = Instant::now() + COUNT_INTERVAL;
+        }
+    }
+
+    /// The rewrites of the next evacuation, if one is due.
+    fn plan_evacuation(&mut self) -> Vec<Rewrite> {
+        let state = self.replica.state();
+        let log = &self.replica.parts.log;
+        // An evacuation begins only when the log has freed the bodies that the last one has emptied. A backup that
+        // still reads them may delay that. A body to which a file still refers was not emptied, and is not waited for.
+        self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
+        // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
+        let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
+        let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
+        if !is_due || log.free_space().with_reserve < RESERVE_BYTES_MIN {
+            return Vec::new();
+        }
+
+        let budget = (self.replica.parts.disks.least_free() / 8).clamp(EVACUATION_BYTES_MIN, EVACUATION_BYTES_MAX);
+        let rewrites = self.with_policy(|policy, _| policy.rewrites_for_full_disks(purged, budget));
+        self.evacuated = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
+        self.nothing_to_evacuate_at = rewrites.is_empty().then_some(purged);
+        rewrites
+    }
+}
