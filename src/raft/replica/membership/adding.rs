@@ -1,0 +1,91 @@
+//! Adds a node to the cluster, as a learner.
+//!
+//! That takes two steps: a command allocates a new node id, and a change of the membership then adds the node with this
+//! id. The learner becomes a voter only later, when it has caught up ([`super::steps`]).
+
+use super::view::ASK_EVERY;
+use crate::members::changes::member_name;
+use crate::members::changes::{MemberError, MembershipView};
+use crate::replica::Replica;
+use keelfs_fs::{NodeCommand, Reply, WITNESSES_FORMAT};
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_protocol::{Member, MemberChanged, NodeKind, TargetRole, TryError};
+use openraft::ChangeMembers;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long the nodes may take to agree on a format, after the last of them was upgraded or the cluster was founded.
+const FORMAT_TIME: Duration = Duration::from_secs(3);
+/// How long another change of the membership may take.
+const OTHER_CHANGE_TIME: Duration = Duration::from_secs(5);
+
+impl Replica {
+    /// Add a learner with a new node id. `kind` is `None` if the user has not chosen one.
+    pub(super) async fn add(
+        &self,
+        view: &MembershipView,
+        address: NodeAddress,
+        name: String,
+        becomes: TargetRole,
+        kind: Option<NodeKind>,
+    ) -> Result<MemberChanged, MemberError> {
+        let address = self.storable_address(address).await?;
+        let name = member_name(&name)?;
+        view.may_add(&address, becomes)?;
+        let node = match kind.unwrap_or(view.default_kind(becomes)) {
+            NodeKind::Data => self.allocate(NodeCommand::Allocate).await?,
+            NodeKind::Witness => self.allocate_witness(view, becomes).await?,
+        };
+        let member = Member { address: address.to_string(), name, becomes };
+
+        // Allocating the id has taken an entry, and the membership may have changed meanwhile. So check again, with a
+        // new view. That view need not wait for fresh responses, because `may_add` does not ask who is alive.
+        // If another change is in progress, wait for it, because a refusal would waste the id.
+        let until = Instant::now() + OTHER_CHANGE_TIME;
+        loop {
+            let view = self.view(self.silence_max);
+            let added = match view.may_add(&address, becomes) {
+                Ok(()) => self.change(&view, ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())]))).await,
+                Err(why) => Err(why),
+            };
+            match added {
+                Err(MemberError::InProgress) if Instant::now() < until => tokio::time::sleep(ASK_EVERY).await,
+                added => return added.map(|()| MemberChanged::Added(node)),
+            }
+        }
+    }
+
+    /// Propose a command that allocates a node id, and return the id.
+    async fn allocate(&self, command: NodeCommand) -> Result<NodeId, MemberError> {
+        match self.propose_own(command).await? {
+            Ok(Reply::Node(node)) => Ok(node),
+            other => Err(MemberError::Refused(format!("cannot allocate a node id: {other:?}"))),
+        }
+    }
+
+    async fn allocate_witness(&self, view: &MembershipView, becomes: TargetRole) -> Result<NodeId, MemberError> {
+        view.may_add_witness(becomes)?;
+        if !self.reaches_format(WITNESSES_FORMAT).await {
+            return Err(MemberError::Refused(format!(
+                "a witness needs format {WITNESSES_FORMAT} of the state: first upgrade all nodes, and start them"
+            )));
+        }
+        let node = self.allocate(NodeCommand::AllocateWitness).await?;
+        // A witness needs no bodies up to the *horizon*, the index up to which enough data nodes have them. The horizon
+        // stands still while there is no witness. So raise it now, or the first witness would begin to copy all data.
+        let replica = self.clone();
+        // `raise_horizon` holds a lock, so that the voters do not change before its entry is applied. If the caller
+        // were cancelled, the lock would be released with the entry still under way. A task of its own prevents that.
+        let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
+        raised.await.unwrap_or(Err(TryError::Unknown))?;
+        Ok(node)
+    }
+
+    /// Whether the state has this format, or gets it soon. A new cluster takes a moment to find out that it has no
+    /// nodes of earlier releases.
+    pub(super) async fn reaches_format(&self, format: u32) -> bool {
+        let mut applied = self.applied();
+        let raised = applied.wait_for(|_| self.state().format() >= format);
+        matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_)))
+    }
+}

@@ -1,0 +1,86 @@
+//! Has openraft append the entries that change the membership.
+//!
+//! Each change has been checked against a [`MembershipView`]. Another change may have come between, so openraft appends
+//! an entry only if the membership is still the one of that view.
+//!
+//! The voters change by *joint consensus*, in two entries. The first has both the old and the new set of voters, and
+//! the second only the new set.
+
+use crate::base::types::{LogId, Membership, Payload, Types};
+use crate::members::changes::to_member_error;
+use crate::members::changes::{Changes, MemberError, MembershipView};
+use crate::replica::Replica;
+use keelfs_net::NodeId;
+use keelfs_protocol::TryError;
+use openraft::ChangeMembers;
+use openraft::raft::Precondition;
+use std::collections::BTreeSet;
+
+/// openraft's parameter `retain`: a removed voter leaves the cluster, and does not stay as a learner.
+const KEEP_AS_LEARNERS: bool = false;
+
+impl Replica {
+    /// Make a change that needs one entry, if the membership is still the one that was checked.
+    pub(super) async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
+        let changed = self.raft.change_membership_if(changes, KEEP_AS_LEARNERS, follows(view.entry)).await;
+        changed.map(drop).map_err(|error| to_member_error(error, view.entry, self.membership_entry()))
+    }
+
+    /// Change to these voters by joint consensus, if the membership is still the one that was checked.
+    ///
+    /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). But a
+    /// membership takes effect, and is shown to users, as soon as its entry is appended, although a later leader may
+    /// still discard the entry. So:
+    ///
+    /// * A new node would show as a voter, and its setup could end, before a majority of the new voters has the log.
+    /// * A node would show as removed, and could become a voter again.
+    ///
+    /// Therefore this function appends the joint membership itself. The new voters then stand alone only after
+    /// majorities of both sets have committed that entry.
+    pub(super) async fn change_voters(
+        &self,
+        view: &MembershipView,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), MemberError> {
+        // Witnesses have freed the bodies up to the horizon, so a majority of the new voters must be data nodes that
+        // have those bodies. The lock keeps the horizon from rising until the change is complete.
+        let has_witness = !voters.is_disjoint(&view.witnesses);
+        let horizon_lock = if has_witness { Some(self.hold_horizon(&voters).await?) } else { None };
+
+        // Check again that a majority of the new voters works. A node may have failed since the caller's check, during
+        // a transfer of leadership or during the wait for the lock.
+        let must_have_working_majority =
+            |view: &MembershipView| view.must_have_working_majority(&voters, "this change");
+        let fresh_view = self.fresh_view_when(|view| must_have_working_majority(view).is_ok()).await?;
+        must_have_working_majority(&fresh_view)?;
+
+        // The fresh view has only told who works. The change is built on the membership that the caller has checked.
+        let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
+        let raft = self.raft.clone();
+        let checked = view.entry;
+        // A task of its own appends both entries, even if the caller is cancelled.
+        let task = tokio::spawn(async move {
+            let _horizon_lock = horizon_lock;
+            // openraft puts the membership into the given payload, which is blank because the entry has no command.
+            let first = raft.append_membership(joint, Payload::Blank, follows(checked)).await?;
+            raft.change_membership_if(end_joint_consensus(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
+        });
+        let changed = task.await.map_err(|_| TryError::Unknown)?;
+        changed.map(drop).map_err(|error| to_member_error(error, checked, self.membership_entry()))
+    }
+
+    /// The log entry of the membership that is in effect.
+    fn membership_entry(&self) -> Option<LogId> {
+        *self.parts.metrics.membership().log_id()
+    }
+}
+
+/// The change that ends a joint consensus. It adds no voter, and of the two sets of voters only the new one remains.
+pub(super) fn end_joint_consensus() -> Changes {
+    ChangeMembers::AddVoterIds(BTreeSet::new())
+}
+
+/// The condition that the current membership is the one of this entry.
+fn follows(last_membership_log_id: Option<LogId>) -> [Precondition<Types>; 1] {
+    [Precondition::LastMembershipLogId { last_membership_log_id }]
+}

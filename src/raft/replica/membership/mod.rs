@@ -1,0 +1,142 @@
+//! How a leader changes the membership. The rules are in [`crate::members::changes`].
+//!
+//! Each change has the same steps. For example, to remove node 3, the leader waits for fresh responses of the members,
+//! and builds a [`MembershipView`]: the membership, with which members respond and how far they lag. From the view, it
+//! checks that the remaining voters would work. openraft then makes the change, but only if the membership is still the
+//! one that was checked.
+//!
+//! [`view`] builds the view, and [`entries`] has openraft make the change. This file has the changes that users
+//! request, with the details of [`adding`] a node and of its [`addresses`] in files of their own. [`steps`] has the
+//! changes that the leader makes by itself.
+//!
+//! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
+//! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
+
+mod adding;
+mod addresses;
+mod entries;
+mod steps;
+mod view;
+
+use super::Replica;
+use crate::members::changes::{MemberError, MembershipStep, MembershipView};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_fs::{Command, NodeCommand, Outcome, Request};
+use keelfs_net::NodeId;
+use keelfs_protocol::{MemberChange, MemberChanged, TryError};
+use openraft::ChangeMembers;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Replica {
+    /// Leader only: make a change. On return it is committed.
+    #[inline(never)]
+    pub fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<MemberChanged, MemberError>> {
+        Box::pin(async move {
+            let view = self.fresh_view().await?;
+            match change {
+                // `address` and `place` both say where the node listens, but only `place` may be a host name. `becomes`
+                // is the role that the node gets when it has caught up.
+                MemberChange::Add { address, name, becomes } => {
+                    self.add(&view, address.into(), name, becomes, None).await
+                }
+                MemberChange::AddNamed { place, name, becomes } => self.add(&view, place, name, becomes, None).await,
+                MemberChange::AddAs { place, name, becomes, kind } => {
+                    self.add(&view, place, name, becomes, Some(kind)).await
+                }
+                MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
+                MemberChange::Promote { node } => {
+                    view.may_promote(node)?;
+                    self.make_step(&view, MembershipStep::Promote { node, instead: None }).await?;
+                    Ok(MemberChanged::Promoted(node))
+                }
+                MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
+                MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
+                MemberChange::Move { node, place } => {
+                    let address = self.storable_address(place).await?;
+                    // `None` means that the member has this address already.
+                    let Some(member) = view.may_move(node, &address)? else {
+                        return Ok(MemberChanged::Nothing(node));
+                    };
+                    self.change(&view, ChangeMembers::SetNodes(BTreeMap::from([(node, member)]))).await?;
+                    Ok(MemberChanged::Moved(node))
+                }
+            }
+        })
+    }
+
+    /// Remove `node` together with `others`. If the leader is among them and finds a successor, it only transfers
+    /// leadership, and the caller must repeat the request there.
+    async fn remove(
+        &self,
+        view: &MembershipView,
+        node: NodeId,
+        others: BTreeSet<NodeId>,
+    ) -> Result<MemberChanged, MemberError> {
+        let leaving: BTreeSet<NodeId> = others.into_iter().chain([node]).collect();
+        view.may_remove(&leaving)?;
+        if leaving.contains(&view.own)
+            && let Some(leader) = self.transfer_to_one_of(|voter| !leaving.contains(&voter)).await
+        {
+            return Err(self.not_leader(Some(leader)).into());
+        }
+        let voters = view.voters.all();
+        // `may_remove` accepts only voters or only learners, so one node tells which they are.
+        let are_voters_leaving = voters.contains(&node);
+        if are_voters_leaving {
+            self.change_voters(view, &voters - &leaving).await?;
+        } else {
+            self.change(view, ChangeMembers::RemoveNodes(leaving)).await?;
+        }
+        Ok(MemberChanged::Removed(node))
+    }
+
+    /// Propose a command of the cluster itself, which belongs to no session.
+    pub(super) async fn propose_own(&self, command: NodeCommand) -> Result<Outcome, TryError> {
+        self.propose(Request::sessionless(Command::Node(command)), Bytes::new()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::view::ASK_EVERY;
+    use super::*;
+    use crate::{Timing, Tuning};
+    use keelfs_log::Log;
+    use keelfs_net::{Identity, Start};
+    use keelfs_protocol::Member;
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_change_whose_check_is_outdated_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = Start { incarnation: 1, run: 1, ..Start::default() };
+        let own = Identity { cluster: uuid::Uuid::from_u128(1), node: Some(1), start, keys: None };
+        let address = |node: u8| SocketAddr::from(([127, 0, 0, node], 1));
+        let members = BTreeMap::from([(1, address(1))]);
+        let log = Log::open(directory.path()).unwrap();
+        let replica = Replica::start_tuned(own, log, members.clone(), Timing::default(), Tuning::default()).await;
+        let replica = replica.unwrap();
+        replica.initialize(members).await.unwrap();
+        let add = |node: NodeId| ChangeMembers::AddNodes(BTreeMap::from([(node, Member::at(address(node as u8)))]));
+        let committed = async || loop {
+            match replica.fresh_view().await {
+                Ok(view) if view.committed => return view,
+                _ => tokio::time::sleep(ASK_EVERY).await,
+            }
+        };
+        let checked = committed().await;
+        replica.change(&checked, add(2)).await.unwrap();
+        let refused = replica.change(&checked, add(3)).await;
+        assert!(matches!(&refused, Err(MemberError::InProgress)), "{refused:?}");
+        replica.change(&committed().await, add(3)).await.unwrap();
+
+        // Node 2 does not run, so the cluster would stop.
+        let view = committed().await;
+        let promotion = replica.make_step(&view, MembershipStep::Promote { node: 2, instead: None });
+        let refused = tokio::time::timeout(Duration::from_secs(60), promotion).await;
+        assert!(matches!(&refused, Ok(Err(MemberError::Refused(_)))), "{refused:?}");
+        replica.shutdown().await;
+    }
+}
