@@ -3,35 +3,33 @@
 //! For example, a client's write arrives with its data as the body. The leader then:
 //!
 //! 1. encodes the request, and waits until the bytes in flight leave room for it;
-//! 2. checks that the disks have space ([`crate::members::disks`]), and that the request is not *late*. Each attempt
-//!    carries the newest cluster time that its client knows. The attempt is late if that time is too old, or precedes
-//!    the last *barrier*, a moment at which some client lost a lock ([`crate::base::barrier`]);
+//! 2. checks that the disks have [`space`], and that the request is not [`late`];
 //! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
 //! 4. waits until the entry is applied, and returns the state machine's outcome.
 //!
 //! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
 //! has failed, and the client may try again. A proposal is valid only in the term in which it was stamped.
 
-use super::{Replica, SnapshotVerdict};
-use crate::base::blocking::compute;
+mod late;
+mod space;
+mod verdict;
+
+use super::Replica;
 use crate::base::types::*;
 use crate::base::{clock, payload};
-use crate::members::disks::{Decision, SILENT_AFTER};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use keelfs_base::timing::{COMMAND_AGE_NS_MAX, TICK_INTERVAL};
-use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request, SnapshotCommand};
+use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request};
 use keelfs_log::Body;
-use keelfs_net::NodeId;
 use keelfs_protocol::{BODY_DROPPED, TryError};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 
@@ -41,7 +39,6 @@ pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
 const PROPOSAL_BYTES_MIN: usize = 16 << 10;
 /// The bytes that the times of a stamp may add to an encoded command.
 const STAMP_BYTES_MAX: usize = 32;
-const LARGEST_WRITE_BYTES: u64 = (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64;
 
 const _: () = assert!(PROPOSED_BYTES_MAX > 2 * (BODY_BYTES_MAX + COMMAND_BYTES_MAX));
 const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
@@ -171,41 +168,6 @@ impl Replica {
         self.queue(leader, proposal, permit).await
     }
 
-    /// Check that the disks have space for a command. Returns the final refusal if the cluster is full.
-    ///
-    /// If the lack of space may be only this leader's, the result is the error `NotLeader`, although this node still
-    /// leads. That error makes the client look for a leader, and try again.
-    fn check_space(&self, command: &Command) -> Result<Option<Refusal>, TryError> {
-        let disks = &self.parts.disks;
-        if command.grows() {
-            match disks.decide(&self.parts.voters(), self.in_flight()) {
-                Decision::Propose => {}
-                Decision::Refuse => return Ok(Some(Refusal::NoSpace)),
-                Decision::Transfer => {
-                    // A majority has space, but this leader has none. A background task then transfers leadership. If
-                    // no node has taken over for some time, the cluster counts as full.
-                    let may_get_new_leader = disks.begin_transfer();
-                    if may_get_new_leader {
-                        return Err(TryError::NotLeader { leader: None });
-                    }
-                    return Ok(Some(Refusal::NoSpace));
-                }
-            }
-        }
-        // Commands that add nothing, such as an unlock, may use the *reserve*, the space that the log has set aside for
-        // a full disk. But the last bytes of the reserve are kept for votes. When only those are left, the client must
-        // try again until this disk has space, or another node leads.
-        if disks.is_exhausted(self.in_flight()) {
-            // Hand over if another voter has space. The client gets the same error whether that succeeds or not.
-            let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
-            if self.parts.voters().all().iter().any(is_other_with_space) {
-                disks.begin_transfer();
-            }
-            return Err(TryError::NotLeader { leader: None });
-        }
-        Ok(None)
-    }
-
     /// Pass a proposal to openraft, which appends it only while `leader` leads. `permit` counts its bytes as in flight.
     async fn queue(
         &self,
@@ -230,69 +192,6 @@ impl Replica {
                 Ok(Applied::Nothing) | Err(_) => Err(TryError::Unknown),
             }
         })))
-    }
-
-    /// If the cluster is idle and `client_time` is too old, propose a tick, so that the request is found to be late.
-    ///
-    /// Clients learn only the cluster time of the state, so the check for lateness compares `client_time` with that
-    /// time. But only entries advance it. In an idle cluster, this could happen:
-    ///
-    /// 1. The last entry has the time 100 s, and a client sends a request with the `client_time` 100 s.
-    /// 2. The network delays the request for a minute. The time of the state is still 100 s.
-    /// 3. The request looks recent, and is executed a minute late.
-    ///
-    /// The leader's own clock has run on, and stamps the tick with 160 s. After the tick, the request is late.
-    async fn tick_if_late(&self, leader: LeaderId, client_time: ClusterTime) -> Result<(), TryError> {
-        self.begin_time(leader).await?;
-        let applied = self.state().cluster_time();
-        let now = self.clock.peek(leader.term, applied, Instant::now());
-        // While a session or a file can expire soon, the log gets an entry every `TICK_INTERVAL`, and the time of the
-        // state is recent enough. If that time is more than two intervals old, the cluster is idle.
-        let is_idle = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
-        let is_too_old = client_time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0;
-        if is_idle && is_too_old {
-            let ticked = self.propose(Request::sessionless(Command::Tick), Bytes::new()).await;
-            // The tick's error may say that its outcome is unknown. But the client's command was certainly not
-            // proposed, so it gets an error that says so.
-            if ticked.is_err() {
-                return Err(TryError::NotLeader { leader: None });
-            }
-        }
-        Ok(())
-    }
-
-    /// If the request takes a snapshot of the tree, add the leader's *verdict* to its command: whether memory and disks
-    /// have room for the snapshot, and which older snapshots must be deleted for it.
-    fn with_verdict(&self, mut request: Request) -> Request {
-        let Request { session, sequence, .. } = request;
-        let Command::Snapshot(command) = &mut request.command else { return request };
-        // A snapshot needs a moment in which no mount has a delegation for write-behind. If delegations block the
-        // snapshot, the node recalls them and proposes the same request again. The mounts that held the delegations
-        // pause until that second proposal. Computing a verdict can take long and would prolong their pause, so the
-        // second proposal reuses the verdict of the first.
-        let last = self.last_verdict.lock().clone();
-        match last {
-            Some(last) if last.session == session && last.sequence == sequence => *command = last.command,
-            _ => compute(|| self.state().fill_verdict(command, self.are_disks_full())),
-        }
-        if matches!(command, SnapshotCommand::Create { .. }) {
-            *self.last_verdict.lock() = Some(SnapshotVerdict { session, sequence, command: command.clone() });
-        }
-        request
-    }
-
-    /// Leader only: whether the largest write would be refused for lack of space. A leader that has no contact with a
-    /// majority does not know their disks, and returns `false`.
-    pub fn are_disks_full(&self) -> bool {
-        self.parts.disks.decide(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
-            && self.hears_leader(SILENT_AFTER)
-    }
-
-    /// Like [`Replica::are_disks_full`], but as if all witnesses had space. This tells whether deleting old data would
-    /// help: witnesses keep only recent bodies, so such a deletion makes room on the data nodes.
-    pub fn are_data_nodes_full(&self) -> bool {
-        self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
-            && self.hears_leader(SILENT_AFTER)
     }
 
     /// Add the times to a request. `encoded` is the encoded request.
