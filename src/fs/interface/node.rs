@@ -29,7 +29,7 @@ pub enum NodeCommand {
 ///
 /// A data node *covers* the entries up to its newest Raft snapshot: even right after a restart, it knows that they are
 /// committed, and has those of their bodies that files use. The *horizon* is an index that enough data nodes cover to
-/// be a majority of the voters, so the witnesses need no bodies up to there (see `raft/replica/witnesses.rs`).
+/// be a majority of the voters, so the witnesses need no bodies up to there (see `raft/replica/witnesses`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The index of the entry with the membership for which the leader has computed `horizon`. The command is refused
