@@ -1,0 +1,111 @@
+//! The first step of a start: load the newest Raft snapshot, and create the components that all tasks share
+//! ([`Parts`]).
+
+use crate::base::blocking::{blocking, io_error};
+use crate::base::errors::{FirstFailure, ReplicaFailure, storage_error};
+use crate::base::published::Published;
+use crate::base::settings::Timing;
+use crate::base::types::{SnapshotMeta, entry_id};
+use crate::base::views::Views;
+use crate::leases::{Leases, Trust};
+use crate::members::admission::AdmissionControl;
+use crate::members::disks::Disks;
+use crate::members::downtime::Downtime;
+use crate::members::retention::Retention;
+use crate::parts::Parts;
+use crate::peers::Peers;
+use crate::repair::state;
+use crate::storage::{entries, snapshot};
+use anyhow::Context;
+use keelfs_fs::State;
+use keelfs_log::{Log, StorageError};
+use keelfs_net::{Identity, NodeAddress, NodeId};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub(super) type Addresses = BTreeMap<NodeId, NodeAddress>;
+
+/// Load the newest Raft snapshot, and create the parts around its state. Also returns the Raft snapshot's metadata.
+pub(super) async fn create_parts(
+    own: Identity,
+    node: NodeId,
+    log: Log,
+    members: Addresses,
+    timing: Timing,
+) -> anyhow::Result<(Arc<Parts>, SnapshotMeta)> {
+    let failure = FirstFailure::default();
+    let log_failure = failure.clone();
+    log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
+
+    // The peers are created before the Raft snapshot is loaded, because a damaged one is fetched from a peer.
+    let admission = Arc::<AdmissionControl>::default();
+    let metrics = admission.metrics.clone();
+    let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
+
+    // A voter that has heard from a leader votes for no other node for the time `voter_lease`, and the leader's leases
+    // rely on that. A restarted voter has forgotten when it last heard from a leader, so it waits for all of that time.
+    let voter_lease = timing.election_max;
+    // A node that follows a leader stores a vote for that leader, even if it took no part in the election. So a node
+    // without a stored vote has never followed a leader, and need not wait.
+    let has_voted = log.vote().is_some();
+    let wait_before_voting = has_voted.then_some(voter_lease);
+    let trust = Trust::new(voter_lease, wait_before_voting, metrics.clone());
+
+    let retention = Retention::new(node);
+    let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
+    let published = Arc::new(Published::new(state));
+    let leases = Leases::new(trust, published.clone(), log.state().last);
+    // The log may still have entries that the Raft snapshot covers. Purge them if one is damaged, or if they contradict
+    // the Raft snapshot, as after a crash between installing a peer's Raft snapshot and purging the log.
+    if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
+        entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
+    }
+    // The state records the starts of all nodes. From now on, the admission checks each connecting node against them.
+    let _ = admission.published.set(published.clone());
+
+    let parts = Arc::new(Parts {
+        own: node,
+        disks: Arc::new(Disks::new(node, log.clone())),
+        syncs: Arc::default(),
+        catching_up: Default::default(),
+        downtime: Downtime::new(log.clone(), published.clone()),
+        log,
+        appended: watch::Sender::new(0),
+        peers,
+        admission,
+        metrics,
+        leases,
+        views: Views::new(published.clone()),
+        retention,
+        published,
+        space: Arc::default(),
+        failure,
+        stop: CancellationToken::new(),
+    });
+    Ok((parts, loaded))
+}
+
+/// Load the newest Raft snapshot. If it is damaged, and the log no longer has the entries to rebuild the state,
+/// [`snapshot::load`] fails with `Damaged`. The Raft snapshot is then replaced with the state of a peer.
+async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
+    let load_from_disk = || {
+        let log = log.clone();
+        blocking(move || snapshot::load(&log))
+    };
+    let loaded = match load_from_disk().await {
+        Err(error) => match storage_error(&error) {
+            Some(damage @ StorageError::Damaged { .. }) => {
+                state::fetch_snapshot(log, peers, retention, damage).await.map_err(io_error)?;
+                load_from_disk().await?
+            }
+            _ => return Err(error),
+        },
+        Ok(loaded) => loaded,
+    };
+    // Without a snapshot, the node begins with an empty state.
+    let Some((meta, state)) = loaded else { return Ok(Default::default()) };
+    Ok((meta.snapshot_meta().map_err(io_error)?, state))
+}
