@@ -1,0 +1,62 @@
+//! Transfers leadership to another voter, for example before the leader is removed.
+//!
+//! The leader chooses a successor, waits until the leases that it has given have ended, and then has openraft make the
+//! successor campaign. So no lease of this leader is left when another node leads.
+
+use super::Replica;
+use keelfs_net::NodeId;
+use keelfs_protocol::TryError;
+use std::time::Duration;
+
+/// How long a transfer of leadership may take.
+const TRANSFER_TIME: Duration = Duration::from_secs(3);
+
+impl Replica {
+    /// Wait until the voters that have just restarted can vote. Call this before a transfer of leadership, which needs
+    /// their votes: after a failed transfer, changes would wait for an election timeout.
+    pub async fn wait_for_restarted_voters(&self) {
+        let voters = self.parts.voters().all();
+        // A restarted voter does not vote for the time `voter_lease`. This node does not know when a voter has
+        // restarted, so it counts from the moment at which the voter's new process first appeared here.
+        let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
+        if let Some(last) = last_start {
+            tokio::time::sleep_until((last + self.voter_lease).into()).await;
+        }
+    }
+
+    /// Leader only: transfer leadership to the best successor. Returns the new leader.
+    pub async fn transfer_to_successor(&self) -> Option<NodeId> {
+        self.transfer_to_one_of(|_| true).await
+    }
+
+    /// Transfer leadership to the best of the `chosen` voters. Returns the new leader, or `None` if the transfer has
+    /// failed.
+    pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        // A node with space is preferred, because a leader without space would transfer leadership again.
+        let with_space =
+            self.parts.successor(self.silence_max, |node| chosen(node) && self.parts.disks.has_space(node));
+        let successor = with_space.or_else(|| self.parts.successor(self.silence_max, &chosen))?;
+        self.transfer_leader(successor).await.ok()?;
+
+        let mut leader = self.leader();
+        let transferred = leader.wait_for(|leader| leader.is_some_and(|node| node != self.parts.own));
+        match tokio::time::timeout(TRANSFER_TIME, transferred).await {
+            Ok(Ok(new_leader)) => *new_leader,
+            _ => None,
+        }
+    }
+
+    /// Wait until all leases that this leader has given have ended, and then ask openraft to transfer leadership.
+    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TryError> {
+        self.parts.leases.end_promises().await;
+        self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
+    }
+
+    /// For tests: campaign now, as a node does whose clock is too fast.
+    #[doc(hidden)]
+    pub async fn campaign(&self) {
+        let with_pre_vote = false;
+        // Fails only if Raft has stopped.
+        let _ = self.raft.trigger().elect(with_pre_vote).await;
+    }
+}
