@@ -14,40 +14,23 @@
 //!
 //! The history is only in memory, and its oldest events are dropped. A starting node fills it again while it replays
 //! the entries after its newest Raft snapshot.
+//!
+//! [`kept`] stores the events, and builds answers from them. [`waiting`] wakes the requests that an event concerns.
+
+mod kept;
+mod waiting;
 
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::HISTORY_BYTES_MAX;
 use keelfs_fs::{Event, LogIndex, SessionId};
 use keelfs_protocol::{Events, Gap};
+use kept::KeptEvents;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound::{Included, Unbounded};
 use std::time::Instant;
-use tokio::sync::watch;
-use tokio::time::timeout_at;
-
-/// An answer is full when its events have so many bytes. The events of the current entry are still added.
-const ANSWER_BYTES: usize = 256 << 10;
-/// An answer is also full when so many events were examined for it, even if none of them concerned the watcher.
-const EXAMINED_MAX: usize = 10_000;
-/// Stands for "no session". No client has this id.
-const NO_SESSION: SessionId = SessionId(0);
+use waiting::{Subscription, Wakeup};
 
 /// The latest events of this node, and the requests that wait for more.
 pub struct History(Mutex<KeptEvents>);
-
-struct KeptEvents {
-    /// Oldest first. Each event comes with the session whose kernel has raised it already, or with [`NO_SESSION`].
-    events: VecDeque<(SessionId, Event)>,
-    /// The total size of `events`.
-    bytes: usize,
-    /// The history has all events of the entries after `complete_after`, up to and including `through`.
-    complete_after: LogIndex,
-    through: LogIndex,
-    /// One channel for each path on which requests wait, so that an event wakes only the requests that it concerns. To
-    /// wake them, the index before the event's entry is sent, and the channel is closed.
-    waiting: BTreeMap<Vec<u8>, watch::Sender<u64>>,
-}
 
 /// A request in progress. When the last request for a path is dropped, the path is removed from
 /// [`KeptEvents::waiting`].
@@ -55,18 +38,15 @@ struct Waiter<'a> {
     history: &'a History,
     /// The watched path.
     top: &'a [u8],
-    /// The receiving end of the path's channel. `None` until the request waits for the first time.
-    wakeup: Option<watch::Receiver<u64>>,
+    /// `None` until the request waits for the first time.
+    subscription: Option<Subscription>,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        // Drop this request's receiver first. The channel then counts as closed if no other request uses it.
-        self.wakeup = None;
-        let waiting = &mut self.history.0.lock().waiting;
-        if waiting.get(self.top).is_some_and(watch::Sender::is_closed) {
-            waiting.remove(self.top);
-        }
+        // Drop this request's subscription first, so that it does not count as a use of the path.
+        self.subscription = None;
+        self.history.0.lock().waiting.remove_if_unused(self.top);
     }
 }
 
@@ -80,7 +60,7 @@ impl History {
     pub fn add(&self, events: Vec<(SessionId, Event)>, through: LogIndex) {
         let mut kept = self.0.lock();
         for (session, event) in events {
-            kept.wake(&event);
+            kept.waiting.wake(&event);
             kept.bytes += event.bytes();
             kept.events.push_back((session, event));
         }
@@ -93,8 +73,7 @@ impl History {
         }
     }
 
-    /// Forget all events, because a Raft snapshot has replaced the state. This closes all channels, and so wakes all
-    /// waiting requests.
+    /// Forget all events, because a Raft snapshot has replaced the state. This wakes all waiting requests.
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
         // A deliberate bug that the tests must find: watchers are not told that events are missing.
@@ -113,20 +92,12 @@ impl History {
         except: SessionId,
         until: Instant,
     ) -> Result<Events, Gap> {
-        let mut waiter = Waiter { history: self, top, wakeup: None };
+        let mut waiter = Waiter { history: self, top, subscription: None };
         loop {
             let subscription = {
                 let mut kept = self.0.lock();
-                // Suppose that this request has waited for `/a` after entry 41, while events of `/b` have pushed the
-                // entries up to 900 out of the history. Reading after 41 would now fail, although the watcher has
-                // missed nothing. So `after` moves past the entries that cannot concern `top`. The first event that may
-                // concern `top` wakes the request, so these are the entries before that event, or all entries if the
-                // request was not woken.
-                if let Some(wakeup) = &waiter.wakeup {
-                    // Waking closes the channel, and `has_changed` fails on a closed channel.
-                    let was_woken = wakeup.has_changed().is_err();
-                    let irrelevant_through = if was_woken { LogIndex(*wakeup.borrow()) } else { kept.through };
-                    after = after.max(irrelevant_through);
+                if let Some(subscription) = &waiter.subscription {
+                    after = skip_unrelated_entries(after, subscription.wakeup(), kept.through);
                 }
 
                 let found = kept.read(top, after, except)?;
@@ -136,82 +107,28 @@ impl History {
                     return Ok(found);
                 }
                 after = found.through;
-                kept.waiting.entry(top.to_vec()).or_default().subscribe()
+                kept.waiting.subscribe(top)
             };
-            let wakeup = waiter.wakeup.insert(subscription);
-            let _ = timeout_at(until.into(), wakeup.changed()).await;
+            waiter.subscription.insert(subscription).wait(until).await;
         }
     }
 }
 
-impl KeptEvents {
-    fn empty_after(applied: LogIndex) -> KeptEvents {
-        KeptEvents {
-            events: VecDeque::new(),
-            bytes: 0,
-            complete_after: applied,
-            through: applied,
-            waiting: BTreeMap::new(),
+/// The new value of `after` for a request that has waited. `newest` is the last entry of the history.
+///
+/// Suppose that the request has waited for `/a` after entry 41, while events of `/b` have pushed the entries up to 900
+/// out of the history. Reading after 41 would now fail, although the watcher has missed nothing. So the request skips
+/// the entries that cannot concern its path.
+fn skip_unrelated_entries(after: LogIndex, wakeup: Wakeup, newest: LogIndex) -> LogIndex {
+    match wakeup {
+        // Any event that concerns the path would have woken the request.
+        Wakeup::NotWoken => after.max(newest),
+        Wakeup::ByEvent { entry } => {
+            let previous_entry = LogIndex(entry.0.saturating_sub(1));
+            after.max(previous_entry)
         }
-    }
-
-    /// The next answer for [`History::wait`], which may be empty. It has either all events of an entry, or none.
-    fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
-        if after < self.complete_after {
-            return Err(Gap::Gone { oldest: self.complete_after });
-        }
-        let first = self.events.partition_point(|(_, event)| event.index <= after);
-        let mut events = Vec::new();
-        let mut bytes = 0;
-        let mut through = after;
-        for (examined, (session, event)) in self.events.range(first..).enumerate() {
-            let begins_next_entry = event.index > through;
-            let is_answer_full = bytes >= ANSWER_BYTES || examined >= EXAMINED_MAX;
-            if begins_next_entry && is_answer_full {
-                return Ok(Events { events, through });
-            }
-            through = event.index;
-            let is_known_to_watcher = *session == except && except != NO_SESSION;
-            if !is_known_to_watcher {
-                let before = events.len();
-                // This appends the event as a watcher of `top` sees it, or nothing if it does not concern that watcher.
-                event.show_below(top, &mut events);
-                bytes += events[before..].iter().map(Event::bytes).sum::<usize>();
-            }
-        }
-        // `after` may be ahead of this node, if the watcher got its last answer from another one.
-        Ok(Events { events, through: self.through.max(after) })
-    }
-
-    /// Wake the requests that this event may concern.
-    fn wake(&mut self, event: &Event) {
-        // A rename has two paths, and every other event has one.
-        for path in event.sites().map(|site| &site.path[..]) {
-            if self.waiting.is_empty() {
-                return;
-            }
-            // The watchers of the path itself, and of each directory above it.
-            let component_ends = (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
-            for end in component_ends {
-                self.wake_path(&path[..end], event);
-            }
-            // The watchers below the path, if a whole subtree moves. Waking a path removes it from `waiting`, so each
-            // round finds the next one. The test of the prefix also wakes `/ab` when `/a` moves. Such a request finds
-            // no event, and waits again.
-            while event.moves_subtree()
-                && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
-                && next.starts_with(path)
-            {
-                self.wake_path(&next.clone(), event);
-            }
-        }
-    }
-
-    /// Wake the requests that watch exactly this path: send them the index before the event, and close their channel.
-    fn wake_path(&mut self, path: &[u8], event: &Event) {
-        if let Some(waiters) = self.waiting.remove(path) {
-            let _ = waiters.send(event.index.0.saturating_sub(1));
-        }
+        // The events of the entries that the Raft snapshot covers are unknown, and may concern the path.
+        Wakeup::ByRestart => after,
     }
 }
 
