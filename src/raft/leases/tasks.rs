@@ -14,7 +14,8 @@
 //!
 //! Both tasks keep their data in the *table* ([`LeaseTable`]), which arriving entries and readers change too.
 
-use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LeaseTable, Leases, NodeLease};
+use super::table::{LeaseTable, NodeLease};
+use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE, LeaseAnswer, LeaseRequest};

@@ -1,11 +1,14 @@
+use super::clients::Touched;
 use super::*;
-use crate::base::types::{LeaderId, Proposal, Stamped, entry_id};
+use crate::base::types::{Entry, LeaderId, LogId, Proposal, Stamped, entry_id};
 use bytes::Bytes;
 use keelfs_base::limits::OBJECTS_MAX;
 use keelfs_fs::{
-    ClusterTime, Command, ExpiryChange, Ino, Name, NewNode, Request, Sequence, SessionId, Stamp, Timestamp,
+    ClusterTime, Command, ExpiryChange, Ino, LogIndex, Name, NewNode, Object, Request, Sequence, SessionId, Stamp,
+    State, Timestamp,
 };
 use keelfs_log::Body;
+use keelfs_protocol::Invalidation;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 

@@ -1,0 +1,111 @@
+//! Which committed entries may be applied and shown.
+//!
+//! A holder of a lease answers reads from memory, so no entry may become visible before the holder has *heard* it: has
+//! stopped giving answers that the entry outdates. For example, entry 45 is committed, but node 2 has a lease and has
+//! reported only entry 43 as heard. The leader then *announces* the entries up to 43, which lets all nodes apply them.
+//! The entries 44 and 45 wait for the next report of node 2, or for the end of its lease.
+
+use super::holders::HolderId;
+use super::table::LeaseTable;
+use super::{IDLE_TIME, Leases};
+use crate::base::types::LogId;
+use crate::peers::messages::LeaseRequest;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::LogIndex;
+use keelfs_net::NodeId;
+use std::time::Instant;
+use tokio::time::timeout_at;
+
+impl Leases {
+    /// Announce the entries up to `committed` that all holders of a lease have heard. Returns the last of them, up to
+    /// which entries may be applied and shown. A follower calls this too, but its `committed` contains only what the
+    /// leader has announced already.
+    pub fn announce(&self, committed: u64) -> u64 {
+        self.table.lock().announce(committed, Instant::now())
+    }
+
+    /// Like [`Leases::announce`], for the commit index in a message to a follower. `None`: the term of the announced
+    /// entry is unknown.
+    ///
+    /// The message needs the announced entry's whole log id, and a wrong term would make the follower delete a good
+    /// entry. But only the term of `committed` is at hand. For example, the leader's term began with entry 40, and
+    /// entry 45 is committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is
+    /// announced, its term is unknown.
+    ///
+    /// Normally no holder keeps the announcement as far back as entry 39: the leases of earlier terms have ended before
+    /// the election, and a new holder counts as having heard the leader's whole log, which includes entry 40. Only a
+    /// broken clock can keep a lease of an earlier term alive.
+    pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
+        let committed = committed?;
+        let mut table = self.table.lock();
+        let announced = table.announce(committed.index, Instant::now());
+        let is_term_known = announced >= committed.index || announced >= table.touches.term_began;
+        is_term_known.then(|| LogId::new(committed.leader_id, announced))
+    }
+
+    /// Note that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
+    /// them.
+    pub fn note_told(&self, node: NodeId, index: u64) {
+        self.table.lock().mark_told(node, index);
+    }
+
+    /// Wait until the entry `index` may be applied. Returns the last entry up to `committed` that may be applied.
+    pub async fn wait_announced(&self, index: u64, committed: u64) -> u64 {
+        let mut changed = self.changed.subscribe();
+        loop {
+            changed.mark_unchanged();
+            let announced = self.announce(committed);
+            if announced >= index {
+                return announced;
+            }
+            // An entry is announced when a holder reports it, or when the lease of a holder ends.
+            self.wait_for_lease_end_or(changed.changed()).await;
+        }
+    }
+
+    /// Wait for an event, until the lease of any node ends, or until the last lease of a client ends. If there is no
+    /// lease, wait at most for [`IDLE_TIME`].
+    async fn wait_for_lease_end_or<T>(&self, event: impl Future<Output = T>) {
+        let end = {
+            let table = self.table.lock();
+            let now = Instant::now();
+            let end_of_clients = table.clients.last_end().filter(|end| *end > now);
+            table.holders.ends(now).chain(end_of_clients).min()
+        };
+        let deadline = end.unwrap_or_else(|| Instant::now() + IDLE_TIME);
+        let _ = timeout_at(deadline.into(), event).await;
+    }
+
+    /// The index that a node must have applied to answer a read: nobody has seen a later entry. `None`: this node is
+    /// not a trusted leader, or leases are not enabled, so a majority must confirm the index.
+    pub fn read_index(&self) -> Option<LogIndex> {
+        if !self.is_enabled() || self.trust.leading().is_none() {
+            return None;
+        }
+        Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
+    }
+
+    /// Note the report that another node's response to an append has carried.
+    pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
+        if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
+            self.table.lock().holders.hear(HolderId { node, run: report.run }, report.heard);
+            self.wake_waiters();
+        }
+    }
+}
+
+impl LeaseTable {
+    /// See [`Leases::announce`].
+    fn announce(&mut self, committed: u64, now: Instant) -> u64 {
+        // This node's own clients must have heard the entries too.
+        let heard_here = if self.clients.any_has_lease(now) { self.heard(now) } else { committed };
+        // The deliberate bug announces entries that the holders have not heard.
+        let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
+            committed
+        } else {
+            self.holders.heard_by_all(committed, now).min(heard_here)
+        };
+        self.announced = self.announced.max(announced);
+        announced
+    }
+}

@@ -1,0 +1,102 @@
+//! Following this node's log and state, to tell the clients what each entry touches.
+//!
+//! The storage reports each change of the log and of the state here. For example, the log receives entry 42, which
+//! appends to a file. The entry is then *examined*: [`touches`](super::touches) finds that it touches the file, and
+//! [`clients`](super::clients) queues that for the clients with a lease.
+
+use super::clients::Touched;
+use super::{CARRIED_REPORTS_FORMAT, Leases};
+use crate::base::blocking::compute;
+use crate::base::types::Entry;
+use keelfs_log::EntryId;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+/// How long a report waits for the response to an append, which could carry it. That response waits for the disk, so
+/// this limit keeps a holder's slow disk from delaying changes.
+const CARRY_TIME: Duration = Duration::from_millis(1);
+
+impl Leases {
+    /// Note entries that the log is about to write.
+    pub fn receive(&self, entries: &[Entry]) {
+        {
+            let mut table = self.table.lock();
+            table.touches.receive(entries);
+            // The report of these entries waits a moment for the response to their append, which can carry it.
+            if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
+                table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
+            }
+        }
+        self.examine();
+    }
+
+    /// Note that the log was truncated after `last`. Other entries will get the later indexes.
+    pub fn truncate(&self, last: Option<EntryId>) {
+        let mut table = self.table.lock();
+        table.touches.truncate(last);
+        table.clients.truncate(last.map_or(0, |id| id.index));
+    }
+
+    /// Note that this node's state was replaced with a Raft snapshot that ends with `last`.
+    pub fn replace(&self, last: EntryId) {
+        {
+            let mut table = self.table.lock();
+            // If the Raft snapshot covers entries that this node has not examined, clients must drop everything.
+            if table.touches.examined() < last.index {
+                table.clients.add(vec![Touched::anything(last.index)], Instant::now());
+            }
+            table.touches.replace(last);
+        }
+        self.examine();
+    }
+
+    /// Note that a new state was published.
+    pub fn apply(&self) {
+        {
+            let mut table = self.table.lock();
+            table.touches.forget_applied(self.published.applied().0);
+            // On the leader, the applied entries were announced just before. The nodes with a lease must learn that.
+            let has_holders = table.holders.nodes(Instant::now()).next().is_some();
+            if has_holders {
+                self.announcement_wanted.notify_one();
+            }
+        }
+        self.examine();
+    }
+
+    /// Examine the received entries: find out what they touch, and queue that for the clients.
+    fn examine(&self) {
+        {
+            let mut table = self.table.lock();
+            let now = Instant::now();
+            let touched = table.touches.examine(&self.published.state());
+            table.clients.add(touched, now);
+            // What an entry touches may depend on the state before it, which `run_previews` computes. That work is
+            // needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
+            if table.touches.is_waiting() && table.clients.any_has_lease(now) {
+                self.preview_wanted.notify_one();
+            }
+        }
+        self.wake_waiters();
+    }
+
+    /// The task that computes *previews*. What some entries touch depends on the state before them, so this node
+    /// applies the earlier entries to a private copy of its state ([`touches`](super::touches)). That may take long,
+    /// so it is not done in the task that receives the entries, which also sends heartbeats.
+    pub async fn run_previews(&self) -> Infallible {
+        loop {
+            self.preview_wanted.notified().await;
+            compute(|| self.preview());
+        }
+    }
+
+    /// Compute previews until no entry waits for one. The table is not locked while the entries are applied.
+    pub(super) fn preview(&self) {
+        loop {
+            let Some(mut preview) = self.table.lock().touches.next_preview(&self.published.state()) else { return };
+            preview.apply();
+            self.table.lock().touches.keep_preview(preview);
+            self.examine();
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Giving leases: the leader gives them to nodes, and each node gives them to its clients.
+//!
+//! No lease may outlast the right of its giver to answer reads. So a node's lease ends within the leader's
+//! [trust](super::trust), and a client's lease ends within the lease or the trust of its node. For example, if a
+//! follower's lease has 200 ms left, its client gets a lease of 200 ms instead of the full [`LEASE_TIME`].
+
+use super::Leases;
+use super::clients::RequestId;
+use super::holders::HolderId;
+use super::table::LeaseTable;
+use super::trust::Leading;
+use crate::peers::messages::{LeaseAnswer, LeaseRequest};
+use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
+use keelfs_fs::{Sequence, SessionId};
+use keelfs_net::NodeId;
+use keelfs_protocol::Invalidation;
+use std::time::{Duration, Instant};
+use tokio::time::timeout_at;
+
+impl Leases {
+    /// Respond to another node, which reports what it has heard, and asks for a lease or returns it.
+    pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
+        let arrived = Instant::now();
+        let leading = self.trust.leading().filter(|_| self.is_enabled());
+        let holder = HolderId { node, run: request.run };
+        let answer = self.table.lock().lease(holder, request, leading, arrived);
+        self.announcement_wanted.notify_one();
+        self.wake_waiters();
+        answer
+    }
+
+    /// Give a client a lease, or renew its lease. The client has dropped what the entries up to `dropped` touch. If
+    /// `dropped` is `None`, the client caches nothing and wants no lease.
+    ///
+    /// This is a long poll: it returns when the client has something to drop, or its lease is due for renewal. The
+    /// result is what to drop, and for how long from the beginning of this call the client may cache answers.
+    pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
+        let arrived = Instant::now();
+        // `objects: None` tells the client to drop everything.
+        let no_lease = (Invalidation { through: 0, objects: None }, Duration::ZERO);
+        match dropped {
+            Some(dropped) => self.table.lock().clients.confirm_dropped(client, dropped, arrived),
+            None => self.table.lock().clients.remove(client),
+        }
+        self.wake_waiters();
+        if dropped.is_none() {
+            return no_lease;
+        }
+
+        let renewal = arrived + LEASE_RENEW_AFTER;
+        let mut changed = self.changed.subscribe();
+        loop {
+            changed.mark_unchanged();
+            let now = Instant::now();
+            let is_renewal_due = now >= renewal;
+            // A client's lease must lie within that of this node. If this node has none, the client waits for it until
+            // the renewal is due.
+            let own_end = self.request_own_lease();
+            {
+                let mut table = self.table.lock();
+                if table.is_stopping || (own_end.is_none() && is_renewal_due) {
+                    return no_lease;
+                }
+                if let Some(own_end) = own_end
+                    && (is_renewal_due || !table.clients.is_up_to_date(client, now))
+                {
+                    let until = own_end.min(now + LEASE_TIME);
+                    let received = table.received();
+                    let invalidation = table.clients.extend(client, received, until, now);
+                    return (invalidation, until.saturating_duration_since(arrived));
+                }
+            }
+            let _ = timeout_at(renewal.into(), changed.changed()).await;
+        }
+    }
+
+    /// Note which session is the client's own, for the rule "own changes". From the command `first` on, the client
+    /// itself drops what the commands of this session touch, so it need not be told about them. This holds as long as
+    /// the client's present lease lasts.
+    pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
+        self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
+    }
+
+    /// Make this node get or keep a lease. Returns until when it may answer reads by itself. `None`: it may not now.
+    fn request_own_lease(&self) -> Option<Instant> {
+        // `request_permit` also notices if a suspension of the machine has ended this node's lease, whereas `own_end`
+        // looks only at the monotonic clock.
+        let may_answer = self.request_permit().is_some();
+        if may_answer { self.own_end() } else { None }
+    }
+
+    /// When this node's trust as the leader ends, or else its lease. `None`: it has neither.
+    fn own_end(&self) -> Option<Instant> {
+        let end = match self.trust.leading() {
+            Some(leading) => leading.until,
+            None => self.table.lock().lease?.until,
+        };
+        (end > Instant::now()).then_some(end)
+    }
+}
+
+impl LeaseTable {
+    /// See [`Leases::lease`]. `leading` is `None` if this node may give no lease.
+    fn lease(
+        &mut self,
+        holder: HolderId,
+        request: &LeaseRequest,
+        leading: Option<Leading>,
+        arrived: Instant,
+    ) -> LeaseAnswer {
+        if request.ends {
+            self.holders.remove(holder);
+            return LeaseAnswer::default();
+        }
+        let Some(leading) = leading else { return LeaseAnswer::default() };
+        // What a node has heard of another leader says nothing about this one's entries.
+        let heard = if leading.id.term == request.term { request.heard } else { 0 };
+        // A stopping leader extends no lease. It still calls `renew`, which records what the holder has heard, because
+        // committed entries may be waiting for that report.
+        let wanted_end = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
+        // The present end of the log is the entry that a new holder must apply before it answers anything.
+        let first = self.received();
+        let until = self.holders.renew(holder, heard, first, wanted_end, arrived);
+        if self.is_stopping {
+            return LeaseAnswer::default();
+        }
+        let micros = until.saturating_duration_since(arrived).as_micros() as u64;
+        LeaseAnswer { term: leading.id.term, first, micros }
+    }
+}

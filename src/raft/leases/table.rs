@@ -1,0 +1,82 @@
+//! The data of leases, which arriving entries, readers and the tasks of leases all change.
+//!
+//! An entry passes these stages on a node. It is *received* when the log is about to write it, and *examined* when the
+//! node knows what it touches. It is *heard* when the node's clients have dropped that from their caches. A follower
+//! then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply it.
+
+use super::clients::Clients;
+use super::holders::Holders;
+use super::touches::Touches;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_net::NodeId;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// All mutable data of [`Leases`](super::Leases), under one lock.
+#[derive(Default)]
+pub(super) struct LeaseTable {
+    /// The received entries that are not applied yet, and what they touch.
+    pub(super) touches: Touches,
+    /// The leases that this node has given to its clients.
+    pub(super) clients: Clients,
+    /// The leases that this node, as the leader, has given to other nodes.
+    pub(super) holders: Holders,
+    /// The lease that the leader has given to this node. It may have ended.
+    pub(super) lease: Option<NodeLease>,
+    /// Identifies this run of the process to the leader.
+    pub(super) run: u64,
+    /// The last entry that this node has reported to the leader as heard.
+    pub(super) reported: u64,
+    /// The last entry whose report is not repeated, because the leader has answered the report, or the response to an
+    /// append has carried it. If such a response is lost, the next renewal of the lease makes up for the report.
+    pub(super) delivered: u64,
+    /// When new entries must be reported in a separate request, unless the response to an append carries their report
+    /// earlier. `None`: at once.
+    pub(super) report_by: Option<Instant>,
+    /// When a reader last wanted an answer from this node's state.
+    pub(super) last_read: Option<Instant>,
+    /// The last announced entry, which this node and its followers may apply.
+    pub(super) announced: u64,
+    /// As leader: the last commit index that was sent to each node.
+    pub(super) told: BTreeMap<NodeId, u64>,
+    /// This node is about to stop, and gives no more leases.
+    pub(super) is_stopping: bool,
+}
+
+/// A lease that the leader of `term` has given to this node.
+#[derive(Clone, Copy)]
+pub(super) struct NodeLease {
+    pub(super) term: u64,
+    /// Nothing is answered before this entry is applied.
+    pub(super) first: u64,
+    /// When the request for the last renewal was sent.
+    pub(super) since: Instant,
+    pub(super) until: Instant,
+}
+
+impl LeaseTable {
+    /// The last entry in this node's log.
+    pub(super) fn received(&self) -> u64 {
+        self.touches.received.map_or(0, |id| id.index)
+    }
+
+    /// The last entry that this node and all its clients have heard.
+    pub(super) fn heard(&self, now: Instant) -> u64 {
+        // The deliberate bug reports entries as heard before the clients have dropped what they touch.
+        if self.clients.any_has_lease(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
+            // Clients are told only of examined entries. So even if they have confirmed all, they have heard no others.
+            let examined = self.touches.examined();
+            self.clients.heard(now).map_or(examined, |confirmed| confirmed.min(examined))
+        } else {
+            self.received()
+        }
+    }
+
+    /// Note that the commit index `index` is about to be sent to `node`. Returns whether it is new to the node.
+    pub(super) fn mark_told(&mut self, node: NodeId, index: u64) -> bool {
+        let told = self.told.entry(node).or_default();
+        let is_new = index > *told;
+        *told = index.max(*told);
+        is_new
+    }
+}
