@@ -1,0 +1,68 @@
+//! The requests that can lead to a new leader: for a vote, and for a transfer of leadership.
+//!
+//! Reads under a [lease](crate::leases) are correct only while no other leader is elected. So a node asks for no votes
+//! while another leader may be trusted, and a leader transfers leadership only after all its leases have ended.
+
+use super::connection::{Connection, unreachable};
+use crate::base::types::{Types, entry_id, log_id};
+use crate::peers::messages::{self, Transfer, Transferred};
+use crate::transport::pipeline::Rpc;
+use keelfs_net::Purpose;
+use openraft::network::RPCOption;
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
+use std::time::Duration;
+
+impl Connection {
+    /// Send a request of the kind `VOTE` or `PRE_VOTE`.
+    pub(super) async fn ask_for_vote(
+        &self,
+        kind: u8,
+        request: VoteRequest<Types>,
+        time: Duration,
+    ) -> Rpc<VoteResponse<Types>> {
+        // A candidate votes for itself, so a node that may not vote yet may not campaign either.
+        if !self.parts.leases.trust.may_vote() {
+            return Err(unreachable("this node may not campaign yet: another leader may be trusted"));
+        }
+        let request = messages::VoteRequest {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(entry_id),
+            transfer: request.leadership_transfer_from.is_some(),
+        };
+        let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, time).await?;
+        Ok(VoteResponse {
+            vote: answer.vote.into(),
+            vote_granted: answer.granted,
+            last_log_id: answer.last.map(log_id),
+        })
+    }
+
+    /// Tell the peer that this leader transfers leadership, and to which node.
+    pub(super) async fn send_leadership_transfer(
+        &self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<Types>> {
+        // This call may run late, when another term has begun. `end_promises` below would then act on the new term.
+        if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
+            return Err(unreachable("the term of this transfer is over"));
+        }
+        // Each lease is a *promise* that no other leader is elected while it lasts, so the leases that this leader has
+        // given must end first. If keelfs has asked for the transfer, they have ended already: keelfs waits for them
+        // beforehand, because openraft accepts no changes during a transfer. But openraft also begins a transfer by
+        // itself, when the leader is removed, and then the wait happens here.
+        self.parts.leases.end_promises().await;
+
+        // openraft calls this for each voter, on the client for entries, so `self.purpose` is `Append`. The successor
+        // needs all entries before it campaigns, so its message uses that link, and arrives after the entries.
+        let successor = *request.to_node_id();
+        let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
+        let transfer = Transfer {
+            from: (*request.from_leader()).into(),
+            to: successor,
+            last: request.last_log_id().copied().map(entry_id),
+        };
+        let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
+        Ok(Ok(()))
+    }
+}
