@@ -1,8 +1,15 @@
+use super::view::LAG_ENTRIES_MAX;
 use super::*;
-use crate::base::types::log_id;
+use crate::base::types::{Types, log_id};
+use crate::members::voters::Voters;
 use keelfs_log::EntryId;
-use keelfs_protocol::{Roster, RosterEntry};
-use openraft::errors::{ChangeMembershipError, ForwardToLeader, InProgress, UncommittedLeaderLog};
+use keelfs_net::NodeAddress;
+use keelfs_protocol::{Roster, RosterEntry, TargetRole, TryError};
+use openraft::errors::{
+    ChangeMembershipError, ClientWriteError, ForwardToLeader, InProgress, PreconditionFailed, RaftError,
+    UncommittedLeaderLog,
+};
+use std::collections::BTreeSet;
 
 fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {
     nodes.iter().copied().collect()
