@@ -1,0 +1,88 @@
+//! How much space the leader expects each member to have.
+//!
+//! In each response to an append, a follower reports how many bytes it can still write, and which entry it had written
+//! last when it measured that. From these free bytes, the leader subtracts the entries that the follower has yet to
+//! write, and the commands *in flight*: those that the leader has accepted and not answered yet.
+//!
+//! For example, a follower has reported 100 MiB at entry 40. The leader's log has 30 MiB after that entry, and 10 MiB
+//! are in flight. The leader then expects 60 MiB.
+//!
+//! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB
+//! at most).
+
+use super::{Disks, FULL_BYTES, SILENT_AFTER};
+use crate::members::catching_up::BEHIND_BYTES;
+use crate::members::voters::Voters;
+use crate::peers::messages::DiskReport;
+use keelfs_net::NodeId;
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+impl Disks {
+    /// Record the report of a peer.
+    pub fn receive(&self, node: NodeId, report: DiskReport) {
+        self.known.lock().peers.insert(node, (Instant::now(), report));
+    }
+
+    pub fn note_witnesses(&self, witnesses: BTreeSet<NodeId>) {
+        self.known.lock().witnesses = witnesses;
+    }
+
+    /// The bytes that a node can still write after it has stored this node's whole log and the commands in flight.
+    /// `None`: the node has not reported recently.
+    pub(super) fn free_at(&self, node: NodeId, in_flight: u64) -> Option<u64> {
+        let report = if node == self.own {
+            self.report()
+        } else {
+            let (at, report) = *self.known.lock().peers.get(&node)?;
+            if at.elapsed() >= SILENT_AFTER {
+                return None;
+            }
+            report
+        };
+        let unwritten = self.log.bytes_since(report.durable);
+        Some(report.free.saturating_sub(unwritten).saturating_sub(in_flight))
+    }
+
+    /// Whether the node has reported space on its disk.
+    pub fn has_space(&self, node: NodeId) -> bool {
+        self.free_at(node, 0).is_some_and(|free| free >= FULL_BYTES)
+    }
+
+    /// The free bytes on the fullest disk, of this node and of the data nodes that respond.
+    pub fn least_free(&self) -> u64 {
+        let peers: Vec<NodeId> = self.known.lock().peers.keys().copied().collect();
+        let data_nodes = peers.into_iter().filter(|node| !self.is_witness(*node));
+        data_nodes.filter_map(|node| self.free_at(node, 0)).fold(self.free_space().free, u64::min)
+    }
+
+    /// The free bytes of the fullest witness that responds; unlimited if there is none.
+    pub fn free_on_witnesses(&self, in_flight: u64) -> u64 {
+        let witnesses = self.known.lock().witnesses.clone();
+        witnesses.into_iter().filter_map(|node| self.free_at(node, in_flight)).min().unwrap_or(u64::MAX)
+    }
+
+    /// The bytes that a majority has space for, as far as this node knows. A voter without a recent report counts as
+    /// full. Before there are voters, only this node's disk counts.
+    pub fn writable(&self, voters: &Voters) -> u64 {
+        if voters.is_empty() {
+            self.free_space().free
+        } else {
+            voters.reached(|node| Some(self.free_at(node, 0).unwrap_or(0))).unwrap_or(0)
+        }
+    }
+
+    pub(super) fn is_witness(&self, node: NodeId) -> bool {
+        self.known.lock().witnesses.contains(&node)
+    }
+
+    /// Whether this peer lacks many bytes of committed entries, or entries that this node has purged already.
+    pub(super) fn is_far_behind(&self, node: NodeId) -> bool {
+        let Some((_, report)) = self.known.lock().peers.get(&node).copied() else { return false };
+        let durable = report.durable;
+        let uncommitted_bytes = self.log.bytes_since(self.log.committed().map_or(0, |id| id.index));
+        let needs_snapshot = self.log.state().last_purged.is_some_and(|purged| purged.index > durable);
+        // The peer lacks all entries after `durable`, but only the committed ones count.
+        needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted_bytes) >= BEHIND_BYTES
+    }
+}

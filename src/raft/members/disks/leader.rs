@@ -1,0 +1,111 @@
+//! What the leader does with a command that makes the tree grow ([`keelfs_fs::Command::grows`]).
+//!
+//! The leader decides before it proposes the command, by its [estimates](super::estimates) of the voters' space:
+//!
+//! | the leader's disk | a majority has space | then |
+//! |---|---|---|
+//! | has space | yes, or no majority responds at all | propose |
+//! | has space | no | refuse: `NoSpace` |
+//! | is full | yes | transfer leadership to a node with space, which proposes |
+//! | is full | no | refuse: `NoSpace` |
+//!
+//! Witnesses need one more rule. Suppose that the voters are the leader, a data node that is far behind, and a witness:
+//!
+//! 1. The witness may free bodies only when both data nodes have them. So its disk becomes full.
+//! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.
+//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its reserve.
+//! 4. When that reserve is used up, nothing can be committed until the lagging node has caught up.
+//!
+//! So while a witness is full, a node that is far behind counts as full too, and the leader refuses in step 2.
+
+use super::{Disks, FULL_BYTES, SILENT_AFTER};
+use crate::members::voters::Voters;
+use keelfs_net::NodeId;
+use std::time::{Duration, Instant};
+
+/// How long a full leader tries to transfer leadership.
+const TRANSFER_TIME: Duration = Duration::from_secs(5);
+
+/// What a leader does with a command that makes the tree grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Propose,
+    /// A majority has space, and this node has none: another one should lead.
+    Transfer,
+    Refuse,
+}
+
+/// What is known about the disk of one voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DiskState {
+    Silent,
+    Full,
+    HasSpace,
+}
+
+impl Disks {
+    /// As the leader, decide about a command that makes the tree grow, with so many bytes in flight.
+    pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
+        let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
+        self.decide_by(voters, in_flight, |node, free| {
+            free < FULL_BYTES || (has_full_witness && self.is_far_behind(node))
+        })
+    }
+
+    /// Like [`Disks::decide`], but as if the witnesses had space. A refusal then means that the data nodes are full.
+    pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
+        self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
+    }
+
+    /// Decide about a command. `is_full` gets a node and its free bytes, and says whether the node counts as full.
+    fn decide_by(&self, voters: &Voters, in_flight: u64, is_full: impl Fn(NodeId, u64) -> bool) -> Decision {
+        let first_decision = *self.known.lock().first_decision.get_or_insert_with(Instant::now);
+        let is_new_leader = first_decision.elapsed() < SILENT_AFTER;
+        decide(voters, self.own, |node| match self.free_at(node, in_flight) {
+            // A new leader may not have got the node's first report yet, and assumes that the node has space.
+            None if is_new_leader => DiskState::HasSpace,
+            None => DiskState::Silent,
+            Some(bytes) if is_full(node, bytes) => DiskState::Full,
+            Some(_) => DiskState::HasSpace,
+        })
+    }
+
+    /// Note that this leader should transfer leadership, which a background task then does (`storage::housekeeping`).
+    ///
+    /// Returns `true` while the transfer may still succeed, so that proposers should look for the new leader. Returns
+    /// `false` if no other node has taken over within [`TRANSFER_TIME`], so that the cluster counts as full.
+    pub fn begin_transfer(&self) -> bool {
+        let mut known = self.known.lock();
+        let since = &mut known.transferring_since;
+        // An attempt lasts for `TRANSFER_TIME`. If it fails, the next one begins after a pause of twice that time.
+        if since.is_none_or(|since| since.elapsed() > 3 * TRANSFER_TIME) {
+            *since = Some(Instant::now());
+        }
+        since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
+    }
+
+    pub fn is_transferring(&self) -> bool {
+        self.known.lock().transferring_since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
+    }
+
+    /// Note that this node does not lead, and forget the times of its leadership.
+    pub fn forget_leadership(&self) {
+        let mut known = self.known.lock();
+        known.transferring_since = None;
+        known.first_decision = None;
+    }
+}
+
+/// Decide by the table at the top of this file. `own` is the leader, and `state` tells the state of each voter's disk.
+pub(super) fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> Decision {
+    let majority_has_space = voters.have_majority(|node| state(node) == DiskState::HasSpace);
+    let majority_responds = voters.have_majority(|node| state(node) != DiskState::Silent);
+    let leader_has_space = state(own) == DiskState::HasSpace;
+    match (leader_has_space, majority_has_space) {
+        (true, true) => Decision::Propose,
+        // The cluster lacks a majority, not space. So the command waits until the caller's timeout, like any other.
+        (true, false) if !majority_responds => Decision::Propose,
+        (false, true) => Decision::Transfer,
+        _ => Decision::Refuse,
+    }
+}
