@@ -1,0 +1,91 @@
+//! The check of another node's process, in the handshake of a connection.
+//!
+//! The process describes its start: its data directory, the number of the start, and where its log ends. This node
+//! compares that with the records in the replicated state. A leader also compares it with what the other node has
+//! acknowledged. For example, node 3 has acknowledged the committed entry 90, and starts again with a log that ends at
+//! entry 70. Its disk must be an old copy, so the process is rejected.
+
+use super::{AdmissionControl, Process};
+use crate::members::progress;
+use keelfs_fs::{LogIndex, NodeStart, RejectionReason};
+use keelfs_net::{AdmissionCheck, NodeId, Rejection, Start};
+use std::time::Instant;
+
+impl AdmissionCheck for AdmissionControl {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
+        let Some(published) = self.published.get() else { return Ok(()) };
+        published.state().check_start(node, &node_start(start)).map_err(rejection)?;
+        self.check_log_end(node, start).map_err(rejection)
+    }
+
+    /// Called when another node has rejected this process.
+    fn expelled(&self, rejection: Rejection) {
+        // Only the first reason counts.
+        let _ = self.rejected.set(rejection);
+    }
+}
+
+impl AdmissionControl {
+    /// Reject a process whose log ends before an entry that its node has acknowledged.
+    ///
+    /// The replicated state reveals such a log too, but its records are some seconds old. The leader knows at once what
+    /// a node has acknowledged.
+    ///
+    /// A process is checked only on its first connection. `start.log_end` is the end of its log at its start, so once
+    /// the process has acknowledged new entries, another check would reject it wrongly.
+    fn check_log_end(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
+        let process = Process { incarnation: start.incarnation, run: start.run };
+        let mut checked = self.checked.lock();
+        let latest = checked.get(&node).map(|(latest, _)| *latest);
+        // A process that is still opening its log does not know where the log ends, and sends `u64::MAX`. It is checked
+        // when it connects again.
+        let is_opening_log = start.log_end == u64::MAX;
+        if latest == Some(process) || is_opening_log {
+            return Ok(());
+        }
+
+        let acknowledged = self.acknowledged_by(node);
+        if start.log_end < acknowledged {
+            return Err(RejectionReason::OldLog { node, found: start.log_end, known: acknowledged });
+        }
+
+        // A delayed handshake of an earlier process must not replace the record of a later process, which would then be
+        // checked again.
+        if latest.is_none_or(|latest| latest.incarnation <= process.incarnation) {
+            checked.insert(node, (process, Instant::now()));
+        }
+        Ok(())
+    }
+
+    /// The last committed entry that another node is known to have. Only a leader knows one; otherwise this is 0.
+    ///
+    /// An acknowledged entry that is not committed does not count, because a later leader may have made the node remove
+    /// it. No leader removes a committed entry, so the result is right even if this node has been deposed unawares.
+    fn acknowledged_by(&self, node: NodeId) -> u64 {
+        let metrics = self.metrics.now();
+        // A leader's metrics also list its own progress, which is not an acknowledgement of another node.
+        if node == metrics.id {
+            return 0;
+        }
+        let committed = metrics.cluster_committed.map_or(0, |id| id.index);
+        progress::matched(&metrics, node).map_or(0, |matched| matched.min(committed))
+    }
+}
+
+/// Convert the description of a start from the handshake's type to the type of the replicated state.
+pub fn node_start(start: &Start) -> NodeStart {
+    let Start { instance, incarnation, run, log_end } = *start;
+    NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }
+}
+
+/// A rejection for this reason, with advice for the operator.
+pub(super) fn rejection(reason: RejectionReason) -> Rejection {
+    let removed = matches!(reason, RejectionReason::Removed { .. });
+    let advice = match reason {
+        RejectionReason::Removed { .. } => "its machine can join again as a new node",
+        RejectionReason::Wiped { .. } | RejectionReason::OldStart { .. } | RejectionReason::OldLog { .. } => {
+            "it must not vote again, and a new node must replace it"
+        }
+    };
+    Rejection { removed, why: format!("{reason}; {advice}") }
+}

@@ -1,0 +1,132 @@
+//! How this process asks the members for admission.
+//!
+//! A process asks for admission by *introducing* itself to a member. The member checks the process in the handshake of
+//! the connection, so any response means that this member has admitted the process.
+//!
+//! The members may have changed while this node was down. So both sides of an introduction send the membership that
+//! they know, and this process introduces itself to the members of the newest one.
+
+use super::AdmissionControl;
+use crate::base::payload::MembersAt;
+use crate::base::types::StoredMembership;
+use crate::members::voters::Voters;
+use crate::peers::Peers;
+use crate::peers::messages::INTRODUCE;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use keelfs_base::codec::CodecError;
+use keelfs_net::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often a process introduces itself to the members that have not admitted it yet.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// How often an admitted process introduces itself to one of the members. A node that was removed while it was down
+/// learns of its removal from the rejection of such a call, because no member connects to it any more.
+const CALL_EVERY: Duration = Duration::from_secs(1);
+/// How long one introduction may take.
+const ASK_TIME: Duration = Duration::from_secs(1);
+
+impl AdmissionControl {
+    /// Introduce this process to all members at once, again and again, until enough have admitted it. Returns `false`
+    /// if the process is rejected.
+    ///
+    /// Introductions that are still in progress are dropped on return. They must not be kept without being polled: each
+    /// would keep its place in the queue of its connection, and block all later requests.
+    pub async fn be_admitted(&self, peers: &Peers, own: NodeId) -> bool {
+        let begun = Instant::now();
+        let mut calls = FuturesUnordered::new();
+        // The nodes to which a call is in progress. This node is listed too, so that it never calls itself.
+        let mut called = BTreeSet::from([own]);
+        self.admitted_by.lock().insert(own);
+        while !self.rejected.initialized() {
+            if self.may_vote(peers, own, begun.elapsed()) {
+                // This cannot fail, because nothing else sets the value.
+                let _ = self.admitted.set(());
+                return true;
+            }
+            let admitted_by = self.admitted_by.lock().clone();
+            for (node, address) in self.nodes(peers) {
+                if admitted_by.contains(&node) || called.contains(&node) {
+                    continue;
+                }
+                called.insert(node);
+                calls.push(async move {
+                    self.introduce(peers, node, address).await;
+                    // The pause is part of the call, so that a node that is down is not called again at once.
+                    tokio::time::sleep(ASK_EVERY).await;
+                    node
+                });
+            }
+            // Check again when a call has ended, or after a pause: another node may have introduced itself meanwhile.
+            tokio::select! {
+                Some(node) = calls.next() => {
+                    called.remove(&node);
+                }
+                () = tokio::time::sleep(ASK_EVERY) => {}
+            }
+        }
+        false
+    }
+
+    /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
+    pub async fn keep_introducing(&self, peers: &Peers, own: NodeId) -> Infallible {
+        let mut last_called = own;
+        loop {
+            tokio::time::sleep(CALL_EVERY).await;
+            let nodes = self.nodes(peers);
+            // The nodes with higher ids come first, and then all nodes from the lowest id on.
+            let mut round_robin = nodes.range(last_called + 1..).chain(&nodes);
+            let next = round_robin.find(|(node, _)| **node != own);
+            let Some((&node, &address)) = next else { continue };
+            last_called = node;
+            self.introduce(peers, node, address).await;
+        }
+    }
+
+    /// Introduce this process to one node. A response means that the node has admitted this process.
+    async fn introduce(&self, peers: &Peers, node: NodeId, address: SocketAddr) {
+        match peers.ask((node, address), INTRODUCE, &self.introduction(), ASK_TIME).await {
+            Ok((introduction, _)) => {
+                if let Err(e) = self.receive(node, introduction) {
+                    tracing::warn!("cannot decode the membership of node {node}: {e}");
+                }
+            }
+            Err(e) => tracing::debug!("not admitted by node {node}: {e}"),
+        }
+    }
+
+    /// What this node sends in an introduction, and in the response to one: its membership.
+    pub fn introduction(&self) -> MembersAt {
+        MembersAt::from(&*self.metrics.membership())
+    }
+
+    /// Handle another node's introduction, or its response to ours. In both cases that node has checked this process in
+    /// the handshake, and so has admitted it.
+    pub fn receive(&self, from: NodeId, introduction: MembersAt) -> Result<(), CodecError> {
+        self.admitted_by.lock().insert(from);
+        let membership: StoredMembership = introduction.try_into()?;
+        let mut newest = self.received.lock();
+        if membership.log_id() > newest.log_id() {
+            *newest = Arc::new(membership);
+        }
+        Ok(())
+    }
+
+    /// The newest membership that is known here.
+    pub fn newest_membership(&self) -> Arc<StoredMembership> {
+        let own = self.metrics.membership();
+        let received = self.received.lock();
+        if received.log_id() > own.log_id() { received.clone() } else { own }
+    }
+
+    /// The addresses of the members of the newest known membership. Before any membership is known, the addresses of
+    /// the configured nodes.
+    pub(crate) fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
+        let newest = self.newest_membership();
+        if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
+    }
+}
