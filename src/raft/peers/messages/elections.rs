@@ -1,0 +1,40 @@
+//! The headers of the messages for votes, and for a transfer of leadership.
+
+use crate::base::payload::StoredVote;
+use keelfs_log::EntryId;
+use serde::{Deserialize, Serialize};
+
+/// Raft's RequestVote request.
+#[derive(Serialize, Deserialize)]
+pub struct VoteRequest {
+    /// The candidate's term and id.
+    pub vote: StoredVote,
+    /// The last entry in the candidate's log.
+    pub last: Option<EntryId>,
+    /// The leader has transferred leadership to the sender. So voters may vote at once, although they have recently
+    /// heard from that leader.
+    pub transfer: bool,
+}
+
+/// The response to a [`VoteRequest`], with the voter's own vote and last entry.
+#[derive(Serialize, Deserialize)]
+pub struct VoteAnswer {
+    pub vote: StoredVote,
+    pub last: Option<EntryId>,
+    pub granted: bool,
+}
+
+/// The leader `from`, whose log ends with `last`, transfers leadership to the node `to`.
+#[derive(Serialize, Deserialize)]
+pub struct Transfer {
+    pub from: StoredVote,
+    pub to: u64,
+    pub last: Option<EntryId>,
+}
+
+/// The response to a [`Transfer`]. It is an enum because earlier releases also send variants that say why they refuse a
+/// transfer. Here such a response fails to decode, and so is an error like any other failed request.
+#[derive(Serialize, Deserialize)]
+pub enum Transferred {
+    Accepted,
+}
