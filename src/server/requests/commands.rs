@@ -1,0 +1,186 @@
+//! Requests that change the state: the commands of clients and of nodes, and the queued entries of write-behind.
+//!
+//! For example, a mount sends `Submit` with a write. Its node checks the command, and has the leader propose it. If the
+//! leader is another node, the command arrives there as `Propose`, and is checked again. So a command that no correct
+//! client sends is refused before it reaches the log.
+
+use super::parts::{Server, respond};
+use super::waiting::within;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use keelfs_base::timing::RECALL_TRY_TIME;
+use keelfs_fs::{self as fs, ClusterTime, Command, NodeCommand, Refusal, Reply, SessionId};
+use keelfs_net::NodeId;
+use keelfs_protocol::*;
+use std::future::pending;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+impl Server {
+    pub(super) async fn respond_to_submit(
+        &self,
+        submit: Submit,
+        body: Bytes,
+        client_time: Option<ClusterTime>,
+    ) -> (Response, Bytes) {
+        let tried = self.submit(submit.request, body, client_time, deadline(submit.wait_ms)).await;
+        // `uncertain` warns the client that an earlier try of the command may have been executed. This node never has
+        // to warn: when a try has an unknown outcome, `submit` returns that error, and makes no further try.
+        let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
+        (respond::<Submit>(executed), self.time_as_body())
+    }
+
+    /// Check a client's command, and have the leader propose it.
+    pub(crate) async fn submit(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        client_time: Option<ClusterTime>,
+        deadline: Instant,
+    ) -> Tried<Reply> {
+        let replica = &self.inner.replica;
+        let is_too_new = || request.command.format() > replica.state().format();
+        // The command may only seem too new, because this node lags. For example, a new cluster sets its format in one
+        // entry, and opens the client's session in a later one, and this node has applied neither. So wait for the
+        // entry that opened the session, whose index is the number of the session, and test the format again below.
+        if is_too_new() {
+            let session_entry = fs::LogIndex(request.session.0);
+            let is_applied = replica.wait_applied(session_entry, self.shorten_if_lagging(deadline)).await;
+            if !is_applied {
+                return Err(Unavailable::Lagging.into());
+            }
+        }
+
+        self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
+        if let Err(refusal) = may_be_proposed(&request, &body, client_time) {
+            return Ok(Err(refusal));
+        }
+        // Do not forward a command beyond the cluster's format: the leader may run an earlier release, which could not
+        // decode it.
+        if is_too_new() {
+            return Ok(Err(Refusal::Unsupported));
+        }
+
+        // A command that needs a delegated inode is refused, and that refusal recalls the delegation. The node then
+        // waits for the end of the delegation, and normally leaves the next try to the client.
+        //
+        // Only a command for snapshots is proposed again here. Such a command needs a moment without any delegation,
+        // and the holders would borrow again during the pause between the client's tries. For all other commands,
+        // `request_to_repeat` is `None`, so the loop runs once.
+        let request_to_repeat =
+            if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
+        let mut next_try = Some(request);
+        while let Some(request) = next_try {
+            let cut_off = self.until_leaderless();
+            let outcome = self.inner.leader.propose(request, body.clone(), client_time, deadline, cut_off).await?;
+            let Err(Refusal::Delegated(blocked)) = outcome else { return Ok(outcome) };
+
+            let until = deadline.min(Instant::now() + RECALL_TRY_TIME);
+            let has_ended = self.inner.reader.delegations.wait_until_ended(blocked, until).await.is_ok();
+            next_try = if has_ended { request_to_repeat.clone() } else { None };
+        }
+        // After this error, the client sends the command again, if its caller still waits.
+        Err(TryError::Borrowed)
+    }
+
+    /// Propose a command that another node has forwarded, or has made itself.
+    pub(super) async fn respond_to_propose(
+        &self,
+        from: Option<NodeId>,
+        Propose { request, wait_ms }: Propose,
+        body: Bytes,
+        client_time: Option<ClusterTime>,
+    ) -> (Response, Bytes) {
+        // `may_be_proposed` has the rules for clients. A node is exempt from them for two commands: the recall of a
+        // delegation, and the report of its own start.
+        let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
+        let is_allowed_for_node = is_recall || is_own_start(from, &request);
+        let outcome = match may_be_proposed(&request, &body, client_time) {
+            Err(refusal) if !is_allowed_for_node => Ok(Err(refusal)),
+            _ => within(deadline(wait_ms), self.inner.replica.propose_unless_late(request, body, client_time)).await,
+        };
+        (respond::<Propose>(outcome), self.time_as_body())
+    }
+
+    /// Have the leader propose a command of this node itself, which no client may send. `false`: the command was not
+    /// executed, or its outcome is unknown.
+    pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
+        let request = fs::Request::sessionless(command);
+        let client_time = None;
+        let never_cut_off = pending();
+        let tried = self.inner.leader.propose(request, Bytes::new(), client_time, deadline, never_cut_off).await;
+        matches!(tried, Ok(Ok(_)))
+    }
+
+    /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
+    /// leader's last response. The client sends that time with its next commands, to show that they are not late. The
+    /// body is empty while the cluster's format is too old for the refusal of late commands, which came with barriers.
+    pub(crate) fn time_as_body(&self) -> Bytes {
+        let state = self.inner.replica.state();
+        let has_barriers = state.format() >= Command::Barrier.format();
+        let own_time = if has_barriers { Some(state.cluster_time()) } else { None };
+        let leader_time = *self.inner.leader.links.heard.lock();
+        let newest = own_time.max(leader_time);
+        newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
+    }
+
+    /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.
+    pub(super) async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
+        // The node that has forwarded a request has counted its bytes already.
+        let is_forwarded = from.is_some();
+        if !is_forwarded {
+            self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
+        }
+        respond::<Flush>(self.flush(flush, body, is_forwarded).boxed().await)
+    }
+
+    /// Pass the queued entries of a mount with write-behind on to the leader. Gives up when this node has lost contact
+    /// with the leader, which is safe, because the mount may always send the entries again.
+    pub(crate) async fn flush(
+        &self,
+        flush: Flush,
+        body: Bytes,
+        is_forwarded: bool,
+    ) -> Tried<Box<fs::DelegationStatus>> {
+        let flushed = self.inner.reader.delegations.flush(flush, body, is_forwarded);
+        self.unless_leaderless(Freshness::Linearizable, flushed).await
+    }
+
+    /// Before this node stops: have the mounts that write behind send their changes, while there is a majority.
+    pub async fn drain_delegations(&self, deadline: Instant) {
+        tokio::select! {
+            () = self.inner.reader.delegations.drain(deadline) => {}
+            () = self.until_leaderless() => {}
+        }
+    }
+}
+
+/// Whether the request reports the start of the node that sent it. No node may report the start of another one.
+pub(super) fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
+    matches!(&request.command, Command::Node(NodeCommand::Start { node, .. }) if from == Some(*node))
+        && request.session == SessionId(0)
+}
+
+/// Check that a client may send this request with this body.
+pub(super) fn may_be_proposed(
+    request: &fs::Request,
+    body: &Bytes,
+    client_time: Option<ClusterTime>,
+) -> Result<(), Refusal> {
+    // Queued entries arrive only in a `Flush`.
+    if request.command.is_for_nodes() || matches!(request.command, Command::Queued(_)) {
+        return Err(Refusal::Invalid);
+    }
+    // `OpenSession` must come without a session, and every other command with one.
+    let opens_session = matches!(request.command, Command::OpenSession { .. });
+    let has_session = request.session != SessionId(0);
+    if opens_session == has_session {
+        return Err(Refusal::Invalid);
+    }
+    // When the leader refuses a command as late, it keeps the body for a while, and the client repeats the command
+    // without a body. So a command with a time may lack its body. If the leader no longer has it, the leader refuses.
+    if client_time.is_some() && body.is_empty() {
+        return Ok(());
+    }
+    check_body(&request.command, body)
+}

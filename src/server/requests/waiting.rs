@@ -1,0 +1,86 @@
+//! How long a request waits for this node's state, or for the leader.
+//!
+//! A client waits at one node at a time. So a node that cannot answer soon fails the request before its deadline, and
+//! the client tries another node. That happens in two cases: the node has lost contact with the leader, or it lags
+//! behind because its disk is full.
+
+use super::parts::Server;
+use crate::reading::ReadOptions;
+use futures_util::{FutureExt, TryFutureExt};
+use keelfs_base::timing::LEADERLESS_TIME;
+use keelfs_fs::{Blocked, Object, SessionId, State};
+use keelfs_protocol::*;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout_at};
+
+/// A request waits at least this long for a leader. Otherwise clients would ask all nodes in turn without a pause.
+const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
+/// How often a waiting request checks whether this node is still in contact with a leader.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a client waits for a node that lags behind because its disk is full.
+const LAGGING_TIME: Duration = Duration::from_millis(200);
+
+/// For [`Server::with_state`], if it is not known on which objects the value depends.
+pub(crate) const UNKNOWN_DEPENDENCIES: Option<Vec<Object>> = None;
+
+/// For [`Server::with_state`], if no delegation can affect the value.
+pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
+    Vec::new()
+}
+
+impl Server {
+    /// Compute a value from this node's state, as fresh as requested. `blockers` returns the delegations that must end
+    /// first. `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it.
+    pub(crate) async fn with_state<T: Send>(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+        blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
+        evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
+    ) -> Result<T, TryError> {
+        let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
+        let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
+        self.unless_leaderless(freshness, value).await
+    }
+
+    /// The deadline for an answer from this node's state. While this node lags behind because its disk is full, the
+    /// deadline is short, so that the client soon asks another node.
+    pub(super) fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
+        if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
+    }
+
+    /// Wait for an answer. If the freshness needs a leader, fail as soon as this node has lost contact with the leader.
+    pub(super) async fn unless_leaderless<T>(
+        &self,
+        freshness: Freshness,
+        answer: impl Future<Output = Result<T, TryError>>,
+    ) -> Result<T, TryError> {
+        match freshness {
+            Freshness::Nearest => answer.await,
+            Freshness::Linearizable | Freshness::Confirmed => tokio::select! {
+                // Most answers are ready at once, and need no timer.
+                biased;
+                answer = answer => answer,
+                () = self.until_leaderless() => Err(TryError::NoMajority),
+            },
+        }
+    }
+
+    /// Resolves when this node has had no contact with a leader for some time. Its clients should then try another
+    /// node, which may still reach the leader.
+    pub(super) async fn until_leaderless(&self) {
+        sleep(LEADER_TIME_MIN).await;
+        while self.inner.replica.hears_leader(LEADERLESS_TIME) {
+            sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Wait for `result` until the deadline. After that, the outcome is unknown.
+pub(super) async fn within<T>(
+    deadline: Instant,
+    result: impl Future<Output = Result<T, TryError>>,
+) -> Result<T, TryError> {
+    timeout_at(deadline.into(), result).await.unwrap_or(Err(TryError::Unknown))
+}

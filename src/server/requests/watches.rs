@@ -1,0 +1,79 @@
+//! Requests that wait until something changes: the state, a session's waiting lock requests, or the files below a path.
+//!
+//! A node cannot call its clients. So a client says what it has seen, and the node responds when there is something
+//! newer, or when the time is up.
+
+use super::parts::{Server, respond};
+use super::waiting::{UNKNOWN_DEPENDENCIES, no_blockers};
+use keelfs_fs::State;
+use keelfs_protocol::*;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::time::timeout_at;
+
+impl Server {
+    /// Respond with the applied index, once it is above `seen`.
+    pub(super) async fn await_change(&self, AwaitChange { seen, wait_ms }: AwaitChange) -> Response {
+        let mut applied = self.inner.replica.applied();
+        // If the time is up without a change, the response has the old index.
+        let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
+        respond::<AwaitChange>(Ok(*applied.borrow()))
+    }
+
+    /// Respond with the waiting lock requests of a session, once their hash differs from `seen`, or the time is up.
+    pub(super) async fn await_locks(&self, AwaitLocks { session, seen, count_max, wait_ms }: AwaitLocks) -> Response {
+        let replica = &self.inner.replica;
+        let until = deadline(wait_ms);
+        let mut applied = replica.applied();
+        loop {
+            let state = replica.state();
+            let hash_of_all_locks = state.locks_hash();
+            let (waits, hash) = state.lock_waits(session, count_max.into());
+            drop(state);
+            if hash != seen || Instant::now() >= until {
+                return respond::<AwaitLocks>(Ok((waits, hash)));
+            }
+
+            // List the requests again only after an entry has changed some lock.
+            let any_lock_changed = async {
+                while applied.changed().await.is_ok() {
+                    if replica.state().locks_hash() != hash_of_all_locks {
+                        break;
+                    }
+                }
+            };
+            let has_timed_out = timeout_at(until.into(), any_lock_changed).await.is_err();
+            if has_timed_out {
+                return respond::<AwaitLocks>(Ok((waits, hash)));
+            }
+        }
+    }
+
+    /// Return the events, such as the creation of a file, that follow the entry `after`. If there are none, wait for
+    /// some, but only for half of the request's time, so that the empty response still reaches the client in time. A
+    /// client that begins to watch has no `after`, and only gets the index at which to begin.
+    pub(super) async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
+        let AwaitEvents { path, after, except, wait_ms } = request;
+        let wait_until = deadline(wait_ms / 2);
+
+        // Begin with a linearizable read of the applied index, for two reasons. The read fails on a node that is cut
+        // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
+        // lease learns of commits at once.
+        let applied_index = |state: &Arc<State>| {
+            // A state that has reached `after` is new enough, because the watcher waits for the later entries anyway.
+            // The dependencies tell `with_state` whether to accept the state. With an empty list, no entry can outdate
+            // the value, so a node with a lease answers at once. With unknown dependencies, the node first asks the
+            // leader for a read index, and waits until it has applied that index.
+            let has_reached_after = after.is_some_and(|after| after <= state.applied());
+            let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
+            (state.applied(), dependencies)
+        };
+        let newest = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, applied_index).await?;
+
+        Ok(match after {
+            None => Ok(Events { events: Vec::new(), through: newest }),
+            Some(after) if after > newest => Err(Gap::Future { newest }),
+            Some(after) => self.inner.replica.history().wait(&path, after, except, wait_until).await,
+        })
+    }
+}
