@@ -1,0 +1,59 @@
+//! What a node remembers about scoped certificates, and the client of one request.
+
+use crate::requests::Server;
+use bytes::Bytes;
+use keelfs_fs::{Ino, LogIndex, SessionId};
+use keelfs_net::Limit;
+use keelfs_protocol::*;
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+
+/// The most used files that are remembered, for all scoped certificates together.
+const USED_MAX: usize = 65_536;
+
+/// No session has this number. Requests use it to say "no session".
+pub(super) const NO_SESSION: SessionId = SessionId(0);
+
+/// The number that identifies a certificate.
+type CertificateId = u64;
+
+/// Checks the requests of clients with scoped certificates, and passes those that are allowed to the [`Server`].
+/// Cloning is cheap.
+#[derive(Clone)]
+pub struct ScopedServer {
+    pub(super) server: Server,
+    /// The files that each certificate has used, each with the last version that the certificate has seen.
+    pub(super) used: Arc<Cache<(CertificateId, Ino), LogIndex>>,
+    /// The views of scoped clients: the certificate that has asked for each view, and the index of the view.
+    pub(super) views: Arc<Mutex<Vec<(CertificateId, LogIndex)>>>,
+}
+
+impl ScopedServer {
+    pub fn new(server: Server) -> ScopedServer {
+        ScopedServer { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
+    }
+}
+
+/// The client of one request, and what its certificate allows.
+pub(super) struct ScopedClient<'a> {
+    pub(super) scoped: &'a ScopedServer,
+    pub(super) scope: &'a Limit,
+    pub(super) certificate: CertificateId,
+    /// The session whose delegation the client claims to hold, or [`NO_SESSION`]. The client's reads do not wait for
+    /// that delegation. The claim is not checked, because a false claim only gives this client old answers.
+    pub(super) holder: SessionId,
+}
+
+impl ScopedClient<'_> {
+    /// Let the ordinary server answer a request, without further checks.
+    pub(super) async fn pass_on(&self, request: Request, body: Bytes) -> (Response, Bytes) {
+        let from_node = None;
+        self.scoped.server.answer(from_node, request, body).await
+    }
+
+    /// Whether the scope is the whole tree, so that the certificate only forbids changes.
+    pub(super) fn sees_all(&self) -> bool {
+        self.scope.path == b"/"
+    }
+}

@@ -1,0 +1,122 @@
+//! The changes of a scoped client.
+//!
+//! A command must belong to a session of the client's certificate, and stay within the client's directory. It is then
+//! translated for the whole tree, and goes to the ordinary server. The attributes in its reply are translated back.
+
+use super::client::{NO_SESSION, ScopedClient};
+use super::orphans::no_orphans;
+use crate::requests::{UNKNOWN_DEPENDENCIES, no_blockers};
+use bytes::Bytes;
+use keelfs_fs::{
+    self as fs, Attributes, Command, FileKind, Ino, LogIndex, QueuedStep, Refusal, Reply, State, only_reads,
+};
+use keelfs_protocol::*;
+use keelfs_raft::compute;
+use std::sync::Arc;
+use std::time::Instant;
+
+impl ScopedClient<'_> {
+    /// Check a command against the scope, and have it executed.
+    pub(super) async fn submit(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        client_time: Option<fs::ClusterTime>,
+        until: Instant,
+    ) -> Tried<Reply> {
+        let server = &self.scoped.server;
+        if self.scope.read_only && !only_reads(&request) {
+            return Ok(Err(Refusal::ReadOnly));
+        }
+        if request.session != NO_SESSION {
+            let is_own_session = self.owns_once_applied(request.session, until).await?;
+            if !is_own_session {
+                return Ok(Err(Refusal::SessionEnded));
+            }
+        }
+
+        let command = match request.command {
+            Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
+            command => match self.restrict_command(&command, until).await? {
+                Ok(command) => command,
+                Err(refusal) => return Ok(Err(refusal)),
+            },
+        };
+        Ok(match server.submit(fs::Request { command, ..request }, body, client_time, until).await? {
+            Ok(Reply::Attributes(attributes)) => Ok(Reply::Attributes(self.show_to_client(attributes, until).await)),
+            outcome => outcome,
+        })
+    }
+
+    /// Pass on the queued entries of a mount with write-behind. They are not checked here. The node only adds the
+    /// client's directory to each *grant*, the entry that asks for a delegation. The state machine then delegates only
+    /// what lies within that directory, and lets the queued changes use nothing else.
+    pub(super) async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::DelegationStatus>> {
+        let server = &self.scoped.server;
+        let until = deadline(flush.wait_ms);
+        if self.scope.read_only {
+            return Ok(Err(Refusal::ReadOnly));
+        }
+        let is_own_session = self.owns_once_applied(flush.session, until).await?;
+        if !is_own_session {
+            return Ok(Err(Refusal::SessionEnded));
+        }
+
+        for entry in &mut flush.entries {
+            match &mut entry.step {
+                QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
+                // The client may create a file in its queue and delete it, before any query has shown the file to this
+                // node. To allow that orphan, each created file is remembered as used now. Its version is not known
+                // yet, so it is recorded as 0. That suffices if the file is deleted within the client's directory,
+                // because the version then does not matter. If the file is moved out first, the orphan is refused.
+                QueuedStep::Changes(changes) => {
+                    for ino in changes.iter().filter_map(|change| change.made) {
+                        self.scoped.used.insert((self.certificate, ino), LogIndex(0));
+                    }
+                }
+                QueuedStep::Return => {}
+            }
+        }
+        let is_forwarded = false;
+        server.flush(flush, body, is_forwarded).await
+    }
+
+    /// The inode of the client's directory. If that directory does not exist, the result is 0: no inode has this
+    /// number, so nothing lies within it.
+    async fn root_inode(&self, until: Instant) -> Result<Ino, TryError> {
+        let find_root = |state: &Arc<State>| {
+            let root = state.subtree(&self.scope.path, &no_orphans).map_or(Ino(0), |subtree| subtree.root());
+            (root, UNKNOWN_DEPENDENCIES)
+        };
+        self.scoped.server.with_state(Freshness::Linearizable, until, no_blockers, find_root).await
+    }
+
+    /// Check that a command stays within the client's directory, and translate it for the whole tree.
+    async fn restrict_command(&self, command: &Command, until: Instant) -> Tried<Command> {
+        let may_use_orphan = |ino, version| self.has_used(ino, version);
+        let check_and_translate =
+            |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
+        // The renewal of a session works even without the client's directory, and so need not wait for its creation.
+        let needs_root = !matches!(command, Command::KeepAlive { .. });
+        let blockers = |state: &State| {
+            let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
+            if lacks_root { self.blockers_of_root(state) } else { Vec::new() }
+        };
+        self.scoped.server.with_state(Freshness::Linearizable, until, blockers, check_and_translate).await
+    }
+
+    /// Remember the file of a reply, and return its attributes as the client may see them. For example, only the links
+    /// within the client's directory count. If this node's state lacks that directory, the attributes stay as they are.
+    async fn show_to_client(&self, attributes: Attributes, until: Instant) -> Attributes {
+        self.remember(&attributes);
+        let replica = &self.scoped.server.inner.replica;
+        // To count the links of a file with several names, this node must know these names. The reply comes from the
+        // leader, so wait until this node has applied the file's last change too.
+        if attributes.kind != FileKind::Directory && attributes.nlink > 1 {
+            replica.wait_applied(attributes.change, until).await;
+        }
+        let state = replica.state();
+        let subtree = state.subtree(&self.scope.path, &no_orphans);
+        subtree.map_or(attributes, |subtree| compute(|| subtree.shown(attributes)))
+    }
+}

@@ -1,0 +1,31 @@
+//! What a client that is scoped to a directory may learn about the nodes.
+
+use keelfs_protocol::*;
+
+/// The part of a node's status that a client needs. The fields that say how much the node stores, and where, are zero
+/// or empty.
+pub(super) fn redacted_status(status: NodeStatus) -> NodeStatus {
+    let NodeStatus { cluster, node, address, version, replica, .. } = status;
+    let ReplicaStatus { role, term, leader, free_bytes, storage_full, .. } = replica;
+    NodeStatus {
+        cluster,
+        node,
+        address,
+        version,
+        pid: 0,
+        incarnation: 0,
+        run: 0,
+        holds: 0,
+        mounts: Vec::new(),
+        cs733: None,
+        replica: ReplicaStatus { role, term, leader, free_bytes, storage_full, ..ReplicaStatus::default() },
+    }
+}
+
+/// The part of a roster, the list of members, that a client needs when its node fails: the addresses of the nodes, and
+/// which of them respond. The fields about their starts and their logs are zero or empty.
+pub(super) fn redacted_roster(roster: Roster) -> Roster {
+    let redact = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
+    let nodes = roster.nodes.into_iter().map(|(node, entry)| (node, redact(entry))).collect();
+    Roster { nodes, ..roster }
+}

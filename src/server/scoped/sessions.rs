@@ -1,0 +1,37 @@
+//! Which sessions a scoped client may use.
+//!
+//! A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
+//! so all nodes know the owner.
+
+use super::client::ScopedClient;
+use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
+use keelfs_fs::{LogIndex, SessionId};
+use keelfs_protocol::*;
+use std::time::Instant;
+
+impl ScopedClient<'_> {
+    /// The text with which the labels of this certificate's sessions end.
+    fn label_suffix(&self) -> String {
+        format!(", key {:016x}", self.certificate)
+    }
+
+    /// The label for a new session: the client's label, shortened if necessary, and the suffix.
+    pub(super) fn label(&self, label: &str) -> String {
+        let suffix = self.label_suffix();
+        let end = label.floor_char_boundary(SESSION_LABEL_BYTES_MAX - suffix.len());
+        label[..end].to_owned() + &suffix
+    }
+
+    /// Whether this certificate has opened the session, according to this node's current state.
+    pub(super) fn owns(&self, session: SessionId) -> bool {
+        let state = self.scoped.server.inner.replica.state();
+        state.session_label(session).is_some_and(|label| label.ends_with(&self.label_suffix()))
+    }
+
+    /// As [`Self::owns`], but first waits until this node has applied the entry that opened the session.
+    pub(super) async fn owns_once_applied(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
+        // The number of a session is the index of that entry.
+        let is_applied = self.scoped.server.inner.replica.wait_applied(LogIndex(session.0), until).await;
+        if is_applied { Ok(self.owns(session)) } else { Err(Unavailable::Lagging.into()) }
+    }
+}
