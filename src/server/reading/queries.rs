@@ -1,0 +1,64 @@
+//! Answers to queries, and to the request for the free space.
+
+use super::reader::{ReadOptions, Reader};
+use keelfs_fs::{Answer, Ino, Query, Refusal, State};
+use keelfs_protocol::{Capacity, LeasedAnswer, TryError};
+use keelfs_raft::{LocalAnswer, compute};
+use std::sync::Arc;
+use std::time::Instant;
+
+impl Reader {
+    /// Answer a query. The result also says whether a client may cache the answer.
+    pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
+        let blockers = |state: &State| state.blockers(query, options.holder);
+        let evaluate = |state: &Arc<State>| {
+            let answer = self.answer_with_log(state, query);
+            let dependencies = state.dependencies(query, &answer);
+            // The client also learns which of the inodes in the answer have no extended attributes.
+            let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
+            ((answer, without_xattrs), dependencies)
+        };
+        let LocalAnswer { value, dependencies } = self.with_state(options, blockers, evaluate).await?;
+        let (answer, without_xattrs) = value;
+        Ok(LeasedAnswer { answer, dependencies, without_xattrs })
+    }
+
+    /// Answer a query from a state. One query needs this node's log too: the sizes of snapshots depend on the lengths
+    /// of the bodies.
+    fn answer_with_log(&self, state: &State, query: &Query) -> Result<Answer, Refusal> {
+        match query {
+            Query::SnapshotSizes => {
+                let sizes = compute(|| state.snapshot_sizes_with(&|index| self.replica.body_length(index)));
+                Ok(Answer::SnapshotSizes(sizes))
+            }
+            _ => answer(state, query),
+        }
+    }
+
+    /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
+    /// reserves. Only the leader knows that number, so a follower asks the leader. If the leader does not answer, the
+    /// follower reports the free space of its own disk.
+    pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
+        // `None`: this node is the leader itself, or has got no answer from the leader.
+        let free_bytes = match self.leader.writable_bytes(deadline).await {
+            Some(bytes) => bytes,
+            None => self.replica.writable_bytes(),
+        };
+        Capacity { total_bytes: free_bytes.saturating_add(self.replica.status().log_bytes), free_bytes }
+    }
+}
+
+/// Answer a query from a state. A slow query lets another thread take over the other tasks meanwhile.
+pub(super) fn answer(state: &State, query: &Query) -> Result<Answer, Refusal> {
+    if query.may_take_long() { compute(|| state.answer(query)) } else { state.answer(query) }
+}
+
+/// The inodes whose attributes an answer contains.
+fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
+    let (single, listed) = match answer {
+        Ok(Answer::Attributes(attributes)) => (Some(attributes.ino), &[][..]),
+        Ok(Answer::Directory { entries, .. }) => (None, &entries[..]),
+        _ => (None, &[][..]),
+    };
+    single.into_iter().chain(listed.iter().map(|entry| entry.attributes.ino))
+}

@@ -1,0 +1,139 @@
+//! The [`Reader`], and how it gets a state that is fresh enough for an answer.
+//!
+//! A linearizable answer must reflect every change that completed before the query began. A node with a lease answers
+//! from its own state ([`Replica::leases`]). Any other node asks the leader for a *read index*, a log index that covers
+//! all those changes, and waits until it has applied that index. A client may also accept a stale answer
+//! ([`Freshness::Nearest`]), or demand that a majority confirms the read index ([`Freshness::Confirmed`]).
+//!
+//! A mount that holds a delegation may have changes that no node knows yet. If a query needs what is delegated, the
+//! delegation is a *blocker*. The node *recalls* it, which makes the mount send its changes, and runs the query again.
+//!
+//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. A witness lacks
+//! most bodies. And each change waits for all nodes with a lease, so a witness with a lease would make every change
+//! wait for the slowest machine.
+
+use crate::delegations::Delegations;
+use crate::gate::ReadGate;
+use crate::leader::LeaderClient;
+use futures_util::FutureExt;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::READ_INDEX_TIME;
+use keelfs_fs::{Blocked, LogIndex, Object, SessionId, State};
+use keelfs_protocol::{Freshness, TryError, Unavailable};
+use keelfs_raft::{LocalAnswer, Replica};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Answers queries and reads of files, from the current state or from a view.
+pub(crate) struct Reader {
+    pub(super) replica: Replica,
+    pub(super) leader: Arc<LeaderClient<Replica>>,
+    /// Lets many reads share one request for a read index.
+    gate: ReadGate,
+    pub(crate) delegations: Delegations,
+}
+
+/// The conditions under which a query or a read is answered.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadOptions {
+    pub freshness: Freshness,
+    /// The session of the client if it holds a delegation, which then does not block the client's own reads. Otherwise
+    /// 0, which is the number of no session.
+    pub holder: SessionId,
+    pub deadline: Instant,
+}
+
+impl Reader {
+    pub(crate) fn new(replica: Replica, leader: Arc<LeaderClient<Replica>>) -> Reader {
+        let gate_leader = leader.clone();
+        let gate = ReadGate::new(move || {
+            let leader = gate_leader.clone();
+            let confirmed = false;
+            async move { leader.read_index(confirmed, Instant::now() + READ_INDEX_TIME).await }.boxed()
+        });
+        Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
+    }
+
+    /// Fails on a witness. Clients of all releases try another node after this error.
+    pub(super) fn must_be_data_node(&self) -> Result<(), TryError> {
+        if self.replica.is_witness() { Err(Unavailable::Witness.into()) } else { Ok(()) }
+    }
+
+    /// An index at or above everything that completed before this call.
+    async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
+        // Only a cluster with leases needs a special request for a confirmed index. Without leases, a majority confirms
+        // every read index anyway, and the leader may run an earlier release that does not know that request.
+        let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
+        if confirmed || self.leader.is_leader() {
+            // Bypass the gate. It asks only for unconfirmed indexes. And on the leader, openraft combines the requests
+            // itself, so another queue in front of it would only add waiting.
+            self.leader.read_index(confirmed, deadline).await
+        } else {
+            self.gate.pass(deadline).await
+        }
+    }
+
+    /// The published state, as fresh as requested.
+    pub(super) async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
+        self.replica.check_running()?;
+        // `Bug::LocalRead` is a deliberate bug that the tests must find: it skips the wait, and so gives stale answers.
+        if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
+            let index = self.read_index(freshness, deadline).await?;
+            let is_applied = self.replica.wait_applied(index, deadline).await;
+            if !is_applied {
+                return Err(Unavailable::Lagging.into());
+            }
+        }
+        Ok(self.replica.state())
+    }
+
+    /// Compute a value from a state that is as fresh as requested. Both functions may be called several times.
+    ///
+    /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
+    /// stale value is enough.
+    ///
+    /// `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it (`None`:
+    /// unknown). The result of this function has these dependencies only if a client may cache the value.
+    pub(crate) async fn with_state<T>(
+        &self,
+        ReadOptions { freshness, deadline, .. }: ReadOptions,
+        blockers: impl Fn(&State) -> Vec<Blocked>,
+        evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
+    ) -> Result<LocalAnswer<T>, TryError> {
+        self.replica.check_running()?;
+        if freshness != Freshness::Nearest {
+            self.must_be_data_node()?;
+        }
+
+        let evaluate_unless_blocked = |state: &Arc<State>| {
+            let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
+            if !delegations.is_empty() {
+                // A node with a lease holds a result back until it has applied the entries that touch the result's
+                // dependencies. The list of blockers never reaches the client, and need not be fresh: after the recall,
+                // the loop below begins again. So it gets no dependencies, and the recall begins at once.
+                return (Err(delegations), Some(Vec::new()));
+            }
+            let (value, dependencies) = evaluate(state);
+            (Ok(value), dependencies)
+        };
+        loop {
+            // Answer under this node's lease if possible. Otherwise get a state that is fresh enough, and answer from
+            // that; no client may cache such an answer.
+            let under_lease = match freshness {
+                Freshness::Linearizable => self.replica.leases().answer(deadline, &evaluate_unless_blocked).await,
+                Freshness::Nearest | Freshness::Confirmed => None,
+            };
+            let LocalAnswer { value, dependencies } = match under_lease {
+                Some(local) => local,
+                None => {
+                    let (value, _) = evaluate_unless_blocked(&self.state(freshness, deadline).await?);
+                    LocalAnswer { value, dependencies: None }
+                }
+            };
+            match value {
+                Ok(value) => return Ok(LocalAnswer { value, dependencies }),
+                Err(delegations) => Box::pin(self.delegations.recall_all(delegations, deadline)).await?,
+            }
+        }
+    }
+}
