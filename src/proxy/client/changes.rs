@@ -57,7 +57,7 @@ impl Touch {
 type Block = (Ino, u64);
 
 /// The times at which objects, files and blocks were last changed.
-pub(super) struct Changes {
+pub(crate) struct Changes {
     /// The current value of the counter that serves as the time.
     pub(super) now: u64,
     /// The limit for the stored times of objects and files together. The times of blocks have the same limit again.

@@ -1,0 +1,62 @@
+//! Lets a front end pass an answer on to the kernel.
+//!
+//! If an invalidation came just before the kernel got the answer, the kernel would keep an outdated answer. So the
+//! front end takes a [`CacheGuard`], asks it whether the answer is still valid, and holds it until the kernel has the
+//! answer.
+
+use super::parts::{Cache, Lease};
+use super::values::{Key, Value};
+use keelfs_fs::{Answer, Attributes, Object, Query};
+use parking_lot::RwLockReadGuard;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The kernel rounds timeouts up. So it may keep an answer only until this long before the end of the lease.
+const KERNEL_MARGIN: Duration = Duration::from_millis(20);
+
+/// Blocks invalidations while it exists, so that a front end can pass an answer on to the kernel before it is
+/// invalidated.
+pub struct CacheGuard<'a> {
+    cache: &'a Cache,
+    lease: RwLockReadGuard<'a, Lease>,
+    /// Set if the answer is about a borrowed inode: its attributes, and how long its delegation remains usable.
+    pub(crate) borrowed: Option<(Attributes, Duration)>,
+}
+
+/// How long the kernel may cache an answer: for `time`, unless one of the `dependencies` is touched before.
+pub struct Validity {
+    pub time: Duration,
+    pub dependencies: Arc<[Object]>,
+}
+
+impl Cache {
+    /// Block invalidations until the guard is dropped.
+    pub(crate) fn hold(&self) -> CacheGuard<'_> {
+        CacheGuard { cache: self, lease: self.lease.read(), borrowed: None }
+    }
+}
+
+impl CacheGuard<'_> {
+    /// How long the kernel may cache these attributes as the answer to a query. `None`: not at all, because they are
+    /// outdated or the lease is about to end.
+    pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
+        let CacheGuard { cache, lease, borrowed } = self;
+        if !lease.is_valid(&cache.awake) {
+            return None;
+        }
+        let lease_left = lease.period.as_ref()?.end.saturating_duration_since(Instant::now());
+        let time = lease_left.checked_sub(KERNEL_MARGIN)?;
+
+        if let Some((current, usable_time)) = borrowed {
+            // Only this client can change a borrowed inode. The front end gets an invalidation of the inode itself at
+            // each change, and before the client gives the inode back. So the inode is the only dependency.
+            let dependencies = Arc::new([Object::Inode(current.ino)]);
+            return (current == attributes).then(|| Validity { time: time.min(*usable_time), dependencies });
+        }
+
+        // The attributes are still current if the cache would give the same answer now.
+        let cached = cache.current_entry(lease, &Key::Answer(query.clone()))?;
+        let is_same = matches!(&cached.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes);
+        is_same.then(|| Validity { time, dependencies: cached.dependencies.clone() })
+    }
+}

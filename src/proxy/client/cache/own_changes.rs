@@ -1,0 +1,114 @@
+//! How the commands of this client outdate its cache.
+//!
+//! The node sends no invalidations for the client's *own changes*, the commands that the client has sent itself. So
+//! what such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
+//! reply is never cached. Of the contents of a file, an own write outdates only its range.
+//!
+//! With write-behind, the front end also gets answers that bypass the cache: they come from the *shadow*, the client's
+//! in-memory copy of the inodes that it has *borrowed* from the cluster. The cache reports the changes of those inodes
+//! to the front end too.
+
+use super::parts::{Cache, Lease};
+use crate::client::changes::Touch;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::{Ino, Object, Request, Sequence, SessionId};
+
+/// A command of this client that is in flight. If it is dropped before [`OwnChange::settle`], the lease ends.
+pub(crate) struct OwnChange<'a> {
+    cache: &'a Cache,
+    touches: Vec<Touch>,
+    is_settled: bool,
+}
+
+impl Cache {
+    /// Outdate what an own command touches, until the returned [`OwnChange`] is settled or dropped. Call this before
+    /// sending the request.
+    pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
+        let mut touches = Touch::of(&request.command);
+        let mut lease = self.lease.write();
+        let following = (request.session, Sequence(request.sequence.0 + 1));
+        // Concurrent commands can get here in any order. A later session has a higher id, so the greater pair is newer.
+        lease.next_sequence = lease.next_sequence.max(Some(following));
+        self.report_own_change(&lease, &touches);
+        lease.changes.begin(&touches);
+        // A deliberate bug that the tests must find: answers may be cached again while the command is in flight.
+        if bugs::is_enabled(Bug::WriterNotInvalidated) {
+            lease.changes.end(&std::mem::take(&mut touches));
+        }
+        OwnChange { cache: self, touches, is_settled: false }
+    }
+
+    /// Outdate what a queued change of write-behind touches. It counts as in flight until [`Cache::end_queued`].
+    pub(crate) fn begin_queued(&self, touches: &[Touch]) {
+        let mut lease = self.lease.write();
+        self.report_own_change(&lease, touches);
+        lease.changes.begin(touches);
+    }
+
+    /// End queued changes, which the cluster has confirmed, or which were given up.
+    pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
+        // They end like any other own change, by the `drop` of an `OwnChange`.
+        drop(OwnChange { cache: self, touches, is_settled: true });
+    }
+
+    /// Tell the front end to drop what the shadow has answered about these inodes. `None`: everything.
+    pub(crate) fn invalidate_shadow_answers(&self, inodes: Option<Vec<Ino>>) {
+        let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
+        self.report_objects(&self.lease.write(), objects.as_deref());
+    }
+
+    /// Tell the front end of an own change.
+    fn report_own_change(&self, lease: &Lease, touches: &[Touch]) {
+        if !touches.is_empty() {
+            let objects: Vec<Object> = touches.iter().map(Touch::object).collect();
+            self.report_objects(lease, Some(&objects));
+        }
+    }
+
+    /// Call `on_drop`. A list of objects promises the front end that the lease still lasts, and so that nothing else
+    /// has changed. Without a lease, the changes of other clients go unreported, so this passes `None`: everything.
+    fn report_objects(&self, lease: &Lease, objects: Option<&[Object]>) {
+        let objects = if lease.is_valid(&self.awake) { objects } else { None };
+        (self.on_drop)(objects);
+    }
+
+    /// The client's newest session, and the first sequence number that it has not used yet. The client tells the node
+    /// to send no invalidations for the commands from that number on, because [`Cache::begin_change`] covers them.
+    pub(crate) fn next_sequence(&self) -> Option<(SessionId, Sequence)> {
+        self.lease.read().next_sequence
+    }
+}
+
+impl OwnChange<'_> {
+    /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
+    pub(crate) fn settle(mut self) {
+        if !self.touches.is_empty() {
+            // `begin_change` has told the front end already, and the cache has given no answers about these objects
+            // since. But the shadow may have answered meanwhile, without the effect of this command, which was sent
+            // directly to the cluster. So tell the front end again. Locking the lease for writing waits for each
+            // `CacheGuard`, under which such an answer may be on its way to the kernel.
+            self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
+        }
+        self.is_settled = true;
+    }
+}
+
+impl Drop for OwnChange<'_> {
+    fn drop(&mut self) {
+        if self.touches.is_empty() {
+            return;
+        }
+        let mut lease = self.cache.lease.write();
+        lease.changes.end(&self.touches);
+        // The record of touched objects must stay bounded. Renewals empty a full record, but a client without a lease
+        // gets no renewals. So the record is emptied here too.
+        if lease.changes.is_full() {
+            lease.changes.touch_all();
+            (self.cache.on_drop)(None);
+        }
+        if !self.is_settled {
+            lease.is_abandoned = true;
+            self.cache.end_lease(&mut lease);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! How the cache follows its lease.
+//!
+//! Each renewal extends the lease, and brings an invalidation: the objects that were touched since the last renewal. If
+//! the client may have missed an invalidation, everything counts as touched.
+
+use super::parts::{Cache, Lease};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::CLOCK_RATE_MARGIN;
+use keelfs_protocol::{Invalidation, Renewal};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+impl Cache {
+    /// Apply the invalidation in a renewal, and extend the lease. Returns `false` if this lease must not continue.
+    ///
+    /// `sent` is when the request for this renewal was sent. `is_new`: this is the first renewal of a lease.
+    pub(crate) fn apply_renewal(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
+        // The lease ends early here, in case this machine's clock runs slower than the node's.
+        let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
+        let mut lease = self.lease.write();
+        // Only the lease in which an own change had an unknown outcome is abandoned. A new lease begins without that
+        // mark, and outdates all earlier answers (see below).
+        if is_new {
+            lease.is_abandoned = false;
+        }
+        if lease.is_abandoned {
+            return false;
+        }
+
+        // `objects` is what was touched, and `None` means everything. Everything also counts as touched after a gap in
+        // the lease, because the client may have missed invalidations, and when the record of touched objects is full.
+        let is_unbroken = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
+        let Invalidation { objects, .. } = &renewal.invalidation;
+        let objects = if is_unbroken && !lease.changes.is_full() { objects.as_deref() } else { None };
+        match objects {
+            Some(objects) => lease.changes.touch(objects),
+            // A deliberate bug that the tests must find: answers from an earlier lease stay in use.
+            None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
+            None => lease.changes.touch_all(),
+        }
+        lease.node = Some(node);
+        lease.period = Some(sent..until);
+
+        let has_touched_something = objects.is_none_or(|objects| !objects.is_empty());
+        if has_touched_something {
+            (self.on_drop)(objects);
+            if let Some(on_change_by_other) = self.on_change_by_other.get() {
+                on_change_by_other(objects);
+            }
+        }
+        true
+    }
+
+    /// End the lease, so that no cached answer is used any more.
+    pub(crate) fn end(&self) {
+        self.end_lease(&mut self.lease.write());
+    }
+
+    pub(super) fn end_lease(&self, lease: &mut Lease) {
+        if lease.period.is_some() {
+            lease.period = None;
+            (self.on_drop)(None);
+        }
+    }
+}
