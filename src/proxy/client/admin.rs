@@ -4,7 +4,8 @@
 //! another node if it fails. But a tool that compares the nodes must not get the answer of another node than it has
 //! asked. So the functions that take a node's `SocketAddr` ask only that node, once.
 
-use super::{Client, Retry, Route, without_unknown};
+use super::requests::without_unknown;
+use super::{Client, Retry, Route};
 use crate::ask::{Within, typed};
 use bytes::Bytes;
 use keelfs_fs::{self as fs, Answer, LogIndex, Query};

@@ -13,9 +13,10 @@
 //! * No other node passes the test, for example because the client reaches only one node, through a tunnel.
 //! * The client's certificate is scoped to a directory. A node normally allows a file by its path, but a file that is
 //!   deleted and still open has no path. The node in use allows such a file because it remembers that the client has
-//!   used the file (`server/scoped.rs`). At any other node, the client would lose the file.
+//!   used the file (`server/scoped/orphans.rs`). At any other node, the client would lose the file.
 
-use super::{Client, Route, Substitute};
+use super::parts::Substitute;
+use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

@@ -8,7 +8,8 @@
 //! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
 //! or cut keeps its requests in flight.
 
-use super::{Client, ClientParts, Route};
+use super::parts::ClientParts;
+use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

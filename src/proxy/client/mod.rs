@@ -25,8 +25,10 @@
 //! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
 //!   [falls silent](liveness), or if a read finds that it [lags](lag).
 //!
-//! [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the nodes that
-//! it was started with. The [`cache`] and the modules around it avoid requests while the client has a [`lease`].
+//! This file has the loop of tries. [`parts`] defines the [`Client`], and [`requests`] has a method for each kind of
+//! request. [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the
+//! nodes that it was started with. The [`cache`] and the modules around it avoid requests while the client has a
+//! [`lease`].
 
 mod admin;
 pub mod ahead;
@@ -40,22 +42,21 @@ pub mod lease;
 mod liveness;
 mod members;
 pub mod nodes;
+mod parts;
 mod reading;
+mod requests;
 pub mod view;
 
+pub use parts::{Client, NoAddress};
+
 use bytes::Bytes;
-use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
-use keelfs_fs::{self as fs, Answer, Query, Refusal};
-use keelfs_net::{Identity, Keys, NodeId, Resolver, Start};
-use keelfs_protocol::links::{ConnectionKind, Destination, Links};
+use keelfs_base::timing::{RECALL_TIME_MIN, TRY_TIME};
+use keelfs_fs::{self as fs, Refusal};
+use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::*;
-use nodes::Nodes;
-use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
 
 /// How often a large command that was refused as late is repeated without its body, before the body is sent again.
@@ -67,45 +68,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The first retry comes at once. The pause before each further one doubles, from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-
-/// A client of one cluster. Cloning shares the connections.
-#[derive(Clone)]
-pub struct Client {
-    inner: Arc<ClientParts>,
-    /// With write-behind, the cluster delegates inodes to a session, their *holder*. A read of such an inode makes the
-    /// holder give it back, unless the read names the holder's own session. This is that session, once this client has
-    /// asked for a delegation; until then it is 0.
-    pub(super) holder_session: Arc<AtomicU64>,
-}
-
-/// What the clones of a [`Client`] share, even across sessions.
-struct ClientParts {
-    /// The node of this process. `None`: the client uses `nodes`.
-    local_node: Option<Arc<dyn LocalNode>>,
-    nodes: Mutex<Nodes>,
-    links: Links,
-    resolver: Resolver,
-    /// Notified when a call has left its node for the next one, so that [`liveness`] checks the next node at once.
-    node_changed: Arc<Notify>,
-    /// The node that was last found [silent](liveness).
-    silent: watch::Sender<Option<SocketAddr>>,
-    /// Whether a test for [lag] is running.
-    is_testing_lag: AtomicBool,
-    /// The node that such a test has last found as a substitute for a lagging node.
-    substitute: watch::Sender<Option<Substitute>>,
-}
-
-/// A node that has passed a test for [lag] while the node in use has failed it.
-#[derive(Clone, Copy)]
-struct Substitute {
-    address: SocketAddr,
-    found: Instant,
-}
-
-/// Why a client has no node to connect to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no address of a node was given: name at least one, as HOST:PORT")]
-pub struct NoAddress;
 
 /// Where a request goes.
 #[derive(Clone)]
@@ -164,189 +126,6 @@ struct CallProgress {
 }
 
 impl Client {
-    /// A client of nodes without certificates. It does not connect yet. `cluster` is the id that the nodes must have;
-    /// nil: any.
-    pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<Client, NoAddress> {
-        Client::with_keys(addresses, cluster, None)
-    }
-
-    /// As [`Client::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
-    /// cluster.
-    pub fn with_keys(addresses: Vec<SocketAddr>, cluster: uuid::Uuid, keys: Option<Keys>) -> Result<Client, NoAddress> {
-        if addresses.is_empty() {
-            return Err(NoAddress);
-        }
-        Ok(Client::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
-    }
-
-    /// A client of the node in this process.
-    pub fn within(server: impl LocalNode) -> Client {
-        Client::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
-    }
-
-    fn from_parts(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
-        let inner = ClientParts {
-            local_node,
-            nodes: Mutex::new(Nodes::new(addresses)),
-            links: Links::new(own),
-            resolver: Resolver::default(),
-            node_changed: Arc::default(),
-            silent: watch::Sender::default(),
-            is_testing_lag: AtomicBool::default(),
-            substitute: watch::Sender::default(),
-        };
-        Client { inner: Arc::new(inner), holder_session: Arc::default() }
-    }
-
-    /// A client with the same connections, for another session.
-    pub(super) fn for_session(&self) -> Client {
-        Client { inner: self.inner.clone(), holder_session: Arc::default() }
-    }
-
-    /// The id that the nodes must have; nil: any.
-    pub fn cluster(&self) -> uuid::Uuid {
-        self.inner.links.own.cluster
-    }
-
-    /// The session that has last asked for a delegation; 0: none.
-    pub(super) fn holder_session(&self) -> fs::SessionId {
-        fs::SessionId(self.holder_session.load(SeqCst))
-    }
-
-    /// Add `holder_session` to a query or a read, so that the request does not end this client's own delegation.
-    fn as_holder(&self, request: impl Call) -> Request {
-        request.into().with_holder(self.holder_session())
-    }
-
-    /// Whether the certificate of this client is scoped to a directory, or to reading.
-    pub fn is_scoped(&self) -> bool {
-        self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
-    }
-
-    /// The addresses that this client tries, beginning with the preferred one.
-    pub fn known_addresses(&self) -> Vec<SocketAddr> {
-        self.inner.nodes.lock().all()
-    }
-
-    /// The path of the directory that this client sees as its root: `/`, unless its certificate is scoped.
-    pub fn scope(&self) -> Vec<u8> {
-        let limit = self.inner.links.own.keys.as_ref().and_then(Keys::limit);
-        limit.map_or(b"/".into(), |limit| limit.path.clone())
-    }
-
-    /// The node of this process. `None`: this client uses nodes of other processes.
-    pub fn node(&self) -> Option<NodeId> {
-        self.inner.local_node.as_ref()?.identity().node
-    }
-
-    /// The node that is asked now. `None`: it is in this process.
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.inner.nodes.lock().current()
-    }
-
-    // --- calls
-
-    /// Have a command executed. The request already has its session and its sequence number.
-    pub(super) async fn submit(
-        &self,
-        request: &fs::Request,
-        body: &Bytes,
-        deadline: Instant,
-    ) -> Result<Executed, Failure> {
-        // The leader refuses a try as late if the cluster time that the try names is too old. A command that does no
-        // harm if it is late names no time, and so is never refused.
-        let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
-        let build_request = |wait_ms| {
-            let submit = Submit { request: request.clone(), wait_ms };
-            let heard = if is_harmless { None } else { self.heard_time() };
-            // This pair is a `Call`. It is sent as `TimelySubmit` if it has a time, and otherwise as `Submit`.
-            (submit, heard)
-        };
-        let Answered { response, uncertain, .. } =
-            self.call(None, Retry::Normal, build_request, body, deadline).await?;
-        Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
-    }
-
-    /// Send queued entries of write-behind. `body` is the concatenation of their bodies.
-    pub(super) async fn flush(
-        &self,
-        flush: &Flush,
-        body: &Bytes,
-        deadline: Instant,
-    ) -> Result<fs::DelegationStatus, Failure> {
-        let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
-        let answered = self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?;
-        Ok(*answered.response?)
-    }
-
-    /// Run a query at any node, without the cache.
-    pub(super) async fn query(
-        &self,
-        query: &Query,
-        freshness: Freshness,
-        deadline: Instant,
-    ) -> Result<Answer, Failure> {
-        let ask = async |freshness| {
-            let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
-            let answer = self.ask_tree(request, deadline).await?.response;
-            answer.map_err(Failure::Refused)
-        };
-        match ask(freshness).await {
-            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
-            answer => answer,
-        }
-    }
-
-    /// Read at most [`READ_BYTES_MAX`] bytes of a file at any node, without the cache.
-    pub(super) async fn read(
-        &self,
-        range: FileRange,
-        freshness: Freshness,
-        deadline: Instant,
-    ) -> Result<(Head, Bytes), Failure> {
-        let ask = async |freshness| {
-            let request = |wait_ms| ReadFile { range, freshness, wait_ms };
-            let Answered { response, body, .. } = self.ask_tree(request, deadline).await?;
-            Ok((response?, body))
-        };
-        match ask(freshness).await {
-            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
-            read => read,
-        }
-    }
-
-    /// Call any node with a request that changes nothing.
-    pub(super) async fn ask<C: Call>(
-        &self,
-        request: impl Fn(u32) -> C,
-        deadline: Instant,
-    ) -> Result<C::Response, Failure> {
-        Ok(self.ask_of(None, request, deadline).await?.response)
-    }
-
-    /// As [`Client::ask`], but also returns the body of the response, and the node that has responded. If `only` is
-    /// set, all tries go to that node.
-    pub(super) async fn ask_of<C: Call>(
-        &self,
-        only: Option<&Route>,
-        request: impl Fn(u32) -> C,
-        deadline: Instant,
-    ) -> Result<Answered<C::Response>, Failure> {
-        without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
-    }
-
-    /// As [`Client::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
-    /// node if the one in use lags.
-    pub(super) async fn ask_tree<C: Call>(
-        &self,
-        request: impl Fn(u32) -> C,
-        deadline: Instant,
-    ) -> Result<Answered<C::Response>, Failure> {
-        without_unknown(self.call(None, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
-    }
-
-    // --- the retry loop
-
     /// Send a request until a node answers it, or the time is up.
     ///
     /// `build_request` builds the request for each try, from the milliseconds that the node may take. If `only` is set,
@@ -550,70 +329,12 @@ impl Client {
         };
         Ok((C::from_response(response)?, response_body))
     }
-
-    /// Ask one node once, and wait only briefly. `None`: the try has failed.
-    pub(super) async fn ask_at<C: Call>(
-        &self,
-        node: SocketAddr,
-        request: impl FnOnce(u32) -> C,
-        deadline: Instant,
-    ) -> Option<(C::Response, Bytes)> {
-        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
-        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
-    }
-
-    /// Ask the node in use whether this session holds no lock, delegation or deleted file. An idle mount then renews
-    /// the session less often. `false` also if the node cannot tell, or does not respond.
-    pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
-        let Some(node) = self.address() else { return false };
-        // A node whose state is older than `heard` may lack this client's last commands, and so answers `false`.
-        let Some(heard) = self.heard_time() else { return false };
-        let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
-        answer.is_some_and(|(may_idle, _)| may_idle)
-    }
-
-    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
-    /// which the cache has applied the invalidations. If `dropped` is `None`, the lease is given back instead.
-    pub(super) async fn renew_lease(
-        &self,
-        node: SocketAddr,
-        lease: u64,
-        dropped: Option<u64>,
-    ) -> Result<Renewal, TryError> {
-        let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
-        let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        let request = RenewLease { client: lease, dropped };
-        let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
-        Ok(renewal)
-    }
-
-    /// Read a range ahead, at the node of the lease. This uses the connection for much data, so that small requests
-    /// need not wait. `None`: the try has failed, or the read was refused.
-    pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
-        let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
-        let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(deadline) });
-        let (response, bytes) = self.inner.links.send(to, request, Bytes::new(), deadline).await.ok()?;
-        let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };
-        Some((head, bytes))
-    }
-}
-
-/// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
-/// linearizable read, so the caller gets the same guarantee by asking again with [`Freshness::Linearizable`].
-fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
-    freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
 /// Whether a call has time for another try that waits until a delegation is given back. A shorter try would probably
 /// time out, and the call would then report a missing majority instead of the delegation.
 fn has_time_for_recall(deadline: Instant) -> bool {
     Instant::now() + 2 * RECALL_TIME_MIN < deadline
-}
-
-/// For a request that changes nothing: turn `Unknown` into `NoMajority`. It does not matter whether a try was executed.
-fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
-    result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }
 
 /// The pause after so many failed tries: none after the first one, and then a doubling one.

@@ -1,7 +1,7 @@
 //! A client and scripted nodes.
 
 use super::*;
-use keelfs_fs::{Command, Ino, Reply, Sequence, SessionId, Usage};
+use keelfs_fs::{Answer, Command, Ino, Query, Reply, Sequence, SessionId, Usage};
 use keelfs_protocol::scripted::{Act, Scripted, nobody};
 
 const LONG: Duration = Duration::from_secs(30);

@@ -1,0 +1,135 @@
+//! The [`Client`]: how it is made, and what it knows about itself and the nodes.
+
+use super::nodes::Nodes;
+use keelfs_fs as fs;
+use keelfs_net::{Identity, Keys, NodeId, Resolver, Start};
+use keelfs_protocol::links::Links;
+use keelfs_protocol::*;
+use parking_lot::Mutex;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
+use tokio::sync::{Notify, watch};
+
+/// A client of one cluster. Cloning shares the connections.
+#[derive(Clone)]
+pub struct Client {
+    pub(super) inner: Arc<ClientParts>,
+    /// With write-behind, the cluster delegates inodes to a session, their *holder*. A read of such an inode makes the
+    /// holder give it back, unless the read names the holder's own session. This is that session, once this client has
+    /// asked for a delegation; until then it is 0.
+    pub(crate) holder_session: Arc<AtomicU64>,
+}
+
+/// What the clones of a [`Client`] share, even across sessions.
+pub(super) struct ClientParts {
+    /// The node of this process. `None`: the client uses `nodes`.
+    pub(super) local_node: Option<Arc<dyn LocalNode>>,
+    pub(super) nodes: Mutex<Nodes>,
+    pub(super) links: Links,
+    pub(super) resolver: Resolver,
+    /// Notified when a call has left its node for the next one, so that `liveness` checks the next node at once.
+    pub(super) node_changed: Arc<Notify>,
+    /// The node that was last found [silent](super::liveness).
+    pub(super) silent: watch::Sender<Option<SocketAddr>>,
+    /// Whether a test for [lag](super::lag) is running.
+    pub(super) is_testing_lag: AtomicBool,
+    /// The node that such a test has last found as a substitute for a lagging node.
+    pub(super) substitute: watch::Sender<Option<Substitute>>,
+}
+
+/// A node that has passed a test for [lag](super::lag) while the node in use has failed it.
+#[derive(Clone, Copy)]
+pub(super) struct Substitute {
+    pub(super) address: SocketAddr,
+    pub(super) found: Instant,
+}
+
+/// Why a client has no node to connect to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("no address of a node was given: name at least one, as HOST:PORT")]
+pub struct NoAddress;
+
+impl Client {
+    /// A client of nodes without certificates. It does not connect yet. `cluster` is the id that the nodes must have;
+    /// nil: any.
+    pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<Client, NoAddress> {
+        Client::with_keys(addresses, cluster, None)
+    }
+
+    /// As [`Client::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
+    /// cluster.
+    pub fn with_keys(addresses: Vec<SocketAddr>, cluster: uuid::Uuid, keys: Option<Keys>) -> Result<Client, NoAddress> {
+        if addresses.is_empty() {
+            return Err(NoAddress);
+        }
+        Ok(Client::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
+    }
+
+    /// A client of the node in this process.
+    pub fn within(server: impl LocalNode) -> Client {
+        Client::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
+    }
+
+    fn from_parts(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
+        let inner = ClientParts {
+            local_node,
+            nodes: Mutex::new(Nodes::new(addresses)),
+            links: Links::new(own),
+            resolver: Resolver::default(),
+            node_changed: Arc::default(),
+            silent: watch::Sender::default(),
+            is_testing_lag: AtomicBool::default(),
+            substitute: watch::Sender::default(),
+        };
+        Client { inner: Arc::new(inner), holder_session: Arc::default() }
+    }
+
+    /// A client with the same connections, for another session.
+    pub(crate) fn for_session(&self) -> Client {
+        Client { inner: self.inner.clone(), holder_session: Arc::default() }
+    }
+
+    /// The id that the nodes must have; nil: any.
+    pub fn cluster(&self) -> uuid::Uuid {
+        self.inner.links.own.cluster
+    }
+
+    /// The session that has last asked for a delegation; 0: none.
+    pub(crate) fn holder_session(&self) -> fs::SessionId {
+        fs::SessionId(self.holder_session.load(SeqCst))
+    }
+
+    /// Add `holder_session` to a query or a read, so that the request does not end this client's own delegation.
+    pub(super) fn as_holder(&self, request: impl Call) -> Request {
+        request.into().with_holder(self.holder_session())
+    }
+
+    /// Whether the certificate of this client is scoped to a directory, or to reading.
+    pub fn is_scoped(&self) -> bool {
+        self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
+    }
+
+    /// The addresses that this client tries, beginning with the preferred one.
+    pub fn known_addresses(&self) -> Vec<SocketAddr> {
+        self.inner.nodes.lock().all()
+    }
+
+    /// The path of the directory that this client sees as its root: `/`, unless its certificate is scoped.
+    pub fn scope(&self) -> Vec<u8> {
+        let limit = self.inner.links.own.keys.as_ref().and_then(Keys::limit);
+        limit.map_or(b"/".into(), |limit| limit.path.clone())
+    }
+
+    /// The node of this process. `None`: this client uses nodes of other processes.
+    pub fn node(&self) -> Option<NodeId> {
+        self.inner.local_node.as_ref()?.identity().node
+    }
+
+    /// The node that is asked now. `None`: it is in this process.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.inner.nodes.lock().current()
+    }
+}

@@ -1,0 +1,176 @@
+//! The requests that a client sends for its proxy.
+//!
+//! Most methods make a *call*, which repeats tries until its deadline, and each method chooses how ([`Retry`]). The
+//! methods at the end make a single try at one node, because a lease is with one node, or because their caller can do
+//! without the response.
+
+use super::parts::Client;
+use super::{Answered, Retry, Route};
+use bytes::Bytes;
+use keelfs_base::timing::LEASED_REQUEST_TIME;
+use keelfs_fs::{self as fs, Answer, Query, Refusal};
+use keelfs_protocol::links::{ConnectionKind, Destination};
+use keelfs_protocol::*;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+impl Client {
+    /// Have a command executed. The request already has its session and its sequence number.
+    pub(crate) async fn submit(
+        &self,
+        request: &fs::Request,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Executed, Failure> {
+        // The leader refuses a try as late if the cluster time that the try names is too old. A command that does no
+        // harm if it is late names no time, and so is never refused.
+        let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
+        let build_request = |wait_ms| {
+            let submit = Submit { request: request.clone(), wait_ms };
+            let heard = if is_harmless { None } else { self.heard_time() };
+            // This pair is a `Call`. It is sent as `TimelySubmit` if it has a time, and otherwise as `Submit`.
+            (submit, heard)
+        };
+        let Answered { response, uncertain, .. } =
+            self.call(None, Retry::Normal, build_request, body, deadline).await?;
+        Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
+    }
+
+    /// Send queued entries of write-behind. `body` is the concatenation of their bodies.
+    pub(crate) async fn flush(
+        &self,
+        flush: &Flush,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<fs::DelegationStatus, Failure> {
+        let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
+        let answered = self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?;
+        Ok(*answered.response?)
+    }
+
+    /// Run a query at any node, without the cache.
+    pub(crate) async fn query(
+        &self,
+        query: &Query,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        let ask = async |freshness| {
+            let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
+            let answer = self.ask_tree(request, deadline).await?.response;
+            answer.map_err(Failure::Refused)
+        };
+        match ask(freshness).await {
+            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
+            answer => answer,
+        }
+    }
+
+    /// Read at most [`READ_BYTES_MAX`] bytes of a file at any node, without the cache.
+    pub(crate) async fn read(
+        &self,
+        range: FileRange,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(Head, Bytes), Failure> {
+        let ask = async |freshness| {
+            let request = |wait_ms| ReadFile { range, freshness, wait_ms };
+            let Answered { response, body, .. } = self.ask_tree(request, deadline).await?;
+            Ok((response?, body))
+        };
+        match ask(freshness).await {
+            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
+            read => read,
+        }
+    }
+
+    /// Call any node with a request that changes nothing.
+    pub(crate) async fn ask<C: Call>(
+        &self,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<C::Response, Failure> {
+        Ok(self.ask_of(None, request, deadline).await?.response)
+    }
+
+    /// As [`Client::ask`], but also returns the body of the response, and the node that has responded. If `only` is
+    /// set, all tries go to that node.
+    pub(crate) async fn ask_of<C: Call>(
+        &self,
+        only: Option<&Route>,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
+        without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
+    }
+
+    /// As [`Client::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
+    /// node if the one in use lags.
+    pub(crate) async fn ask_tree<C: Call>(
+        &self,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
+        without_unknown(self.call(None, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
+    }
+
+    // --- single tries
+
+    /// Ask one node once, and wait only briefly. `None`: the try has failed.
+    pub(crate) async fn ask_at<C: Call>(
+        &self,
+        node: SocketAddr,
+        request: impl FnOnce(u32) -> C,
+        deadline: Instant,
+    ) -> Option<(C::Response, Bytes)> {
+        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
+        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
+    }
+
+    /// Ask the node in use whether this session holds no lock, delegation or deleted file. An idle mount then renews
+    /// the session less often. `false` also if the node cannot tell, or does not respond.
+    pub(crate) async fn may_idle(&self, session: fs::SessionId) -> bool {
+        let Some(node) = self.address() else { return false };
+        // A node whose state is older than `heard` may lack this client's last commands, and so answers `false`.
+        let Some(heard) = self.heard_time() else { return false };
+        let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
+        answer.is_some_and(|(may_idle, _)| may_idle)
+    }
+
+    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
+    /// which the cache has applied the invalidations. If `dropped` is `None`, the lease is given back instead.
+    pub(crate) async fn renew_lease(
+        &self,
+        node: SocketAddr,
+        lease: u64,
+        dropped: Option<u64>,
+    ) -> Result<Renewal, TryError> {
+        let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
+        let deadline = Instant::now() + LEASED_REQUEST_TIME;
+        let request = RenewLease { client: lease, dropped };
+        let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
+        Ok(renewal)
+    }
+
+    /// Read a range ahead, at the node of the lease. This uses the connection for much data, so that small requests
+    /// need not wait. `None`: the try has failed, or the read was refused.
+    pub(crate) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
+        let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
+        let deadline = Instant::now() + LEASED_REQUEST_TIME;
+        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(deadline) });
+        let (response, bytes) = self.inner.links.send(to, request, Bytes::new(), deadline).await.ok()?;
+        let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };
+        Some((head, bytes))
+    }
+}
+
+/// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
+/// linearizable read, so the caller gets the same guarantee by asking again with [`Freshness::Linearizable`].
+fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
+    freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
+}
+
+/// For a request that changes nothing: turn `Unknown` into `NoMajority`. It does not matter whether a try was executed.
+pub(super) fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
+    result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
+}
