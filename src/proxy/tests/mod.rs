@@ -2,9 +2,11 @@
 //! are delayed, and sessions end.
 
 use super::*;
+use bytes::BytesMut;
 use keelfs_base::limits::SESSION_TTL_NS;
 use keelfs_fs::{
-    AttributeChanges, ClusterTime, LockMode, NewNode, Piece, Refusal, Request, Sequence, Stamp, State, Timestamp,
+    Answer, AttributeChanges, ClusterTime, LockMode, NewNode, Piece, Query, Refusal, Reply, Request, Sequence, Stamp,
+    State, Timestamp,
 };
 use keelfs_net::{Caller, Handler, Identity, Message, Server as NetServer};
 use keelfs_protocol::scripted::nobody;

@@ -1,0 +1,102 @@
+//! How a front end runs queries.
+//!
+//! The first of these that has the answer serves a linearizable query: the borrowed inodes of write-behind, the cache,
+//! the node of the lease, and any node.
+
+use crate::client::Answered;
+use crate::{Proxy, View};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use keelfs_base::timing::RECALL_TIME_MIN;
+use keelfs_fs::{Answer, Query, Refusal};
+use keelfs_protocol::{Capacity, Failure, Freshness, GetCapacity, KeepView, LeasedQuery};
+use std::time::Instant;
+
+impl Proxy {
+    /// The answer of [`Proxy::query`], if it is in memory.
+    pub fn cached(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
+        let from_cache = || self.shared.cache.get()?.answer(query);
+        match self.behind.get() {
+            Some(behind) => behind.answer_from_memory(query, from_cache),
+            None => from_cache(),
+        }
+    }
+
+    /// Run a linearizable query: the answer reflects every command that completed before this call began.
+    #[inline(never)]
+    pub fn query(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
+        match self.behind.get() {
+            Some(behind) => behind.query(query, move |query| self.query_cluster(query, deadline), deadline).boxed(),
+            None => self.query_cluster(query, deadline),
+        }
+    }
+
+    /// The cluster's answer, which may lack queued changes: under the lease if possible, and otherwise from any node.
+    fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
+        Box::pin(async move {
+            let no_wait_limit = u32::MAX;
+            match self.leased_query(&query, no_wait_limit, deadline).await {
+                Some(answer) => Ok(answer?),
+                None => self.shared.client.query(&query, Freshness::Linearizable, deadline).await,
+            }
+        })
+    }
+
+    /// Answer from the cache, or else ask the node of the lease and cache its answer. The node may take `wait_ms_max`.
+    /// `None`: there is no lease, or its node has not answered.
+    async fn leased_query(
+        &self,
+        query: &Query,
+        wait_ms_max: u32,
+        deadline: Instant,
+    ) -> Option<Result<Answer, Refusal>> {
+        let cache = self.shared.cache.get()?;
+        if let Some(answer) = cache.answer(query) {
+            return Some(answer);
+        }
+
+        let fill = cache.begin_fill()?;
+        let request = |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) };
+        let (leased, _) = self.shared.client.ask_at(fill.node, request, deadline).await?;
+        cache.keep(fill, query, &leased);
+        Some(leased.answer)
+    }
+
+    /// Get an answer into the cache, unless that would recall a delegation. The result may lack queued changes.
+    #[inline(never)]
+    pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
+        // A node starts no recall for a request that can wait less than `RECALL_TIME_MIN`, so stay just below that.
+        let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
+        Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
+    }
+
+    /// As [`Proxy::query`], but always from the cluster, and without relying on leases: a majority first confirms that
+    /// the leader still leads. The answer may lack queued changes.
+    pub async fn confirmed_query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
+        self.shared.client.query(&query, Freshness::Confirmed, deadline).await
+    }
+
+    /// Query the state of the nearest node, however old it is. Use this if a stale answer does no harm: because the
+    /// following command checks it again (as `Unlink` does with its `expected` inode), or because the user of a mount
+    /// has chosen stale reads.
+    pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
+        if let Some(answer) = self.cached(&query) {
+            return Ok(answer?);
+        }
+        self.shared.client.query(&query, Freshness::Nearest, deadline).await
+    }
+
+    /// How much can be stored, and how much of that is free, for `statfs(2)`.
+    pub async fn capacity(&self, deadline: Instant) -> Result<Capacity, Failure> {
+        self.shared.client.ask(|wait_ms| GetCapacity { wait_ms }, deadline).await
+    }
+
+    /// Have a node keep its current state, so that the whole tree can be read as of one log entry. That state reflects
+    /// every completed command. `None`: the node has too many views. Refused as `Unsupported` by nodes of earlier
+    /// releases.
+    pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
+        let client = self.shared.client.clone();
+        let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
+        Ok(response.map(|at| View { client, node, at }))
+    }
+}
