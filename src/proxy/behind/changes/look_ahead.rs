@@ -1,0 +1,49 @@
+//! Predicts the inodes that a program will change next, so that one grant can bring them all.
+
+use crate::ask;
+use crate::behind::calls::WriteBehindClient;
+use crate::behind::walk::Forecast;
+use futures_util::future::BoxFuture;
+use keelfs_fs::{Answer, DirectoryEntry, FileKind, Query};
+use std::time::Instant;
+
+/// The most directories that are listed ahead for one grant.
+const LISTINGS_AHEAD_MAX: usize = 64;
+
+/// The result of [`Proxy::prefetch`](crate::Proxy::prefetch).
+pub(super) type PendingPrefetch<'a> = BoxFuture<'a, Option<Answer>>;
+
+impl WriteBehindClient {
+    /// For a program that walks through a tree, such as `rm -r`: list the directories that it will reach
+    /// next, and put their inodes into `Holder::predicted`, so that the next grant includes them. The program later
+    /// finds these listings in the cache. This stops at a directory that other clients use.
+    pub(super) async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
+        // The program will change the directories that it has entered, and everything in the trees ahead of it.
+        let Forecast { entered, trees: mut trees_ahead, inodes_max } = forecast;
+        let mut predicted = entered;
+        for _ in 0..LISTINGS_AHEAD_MAX {
+            let Some(directory) = trees_ahead.pop() else { break };
+            let listing = prefetch(ask::read_directory(directory, 0, ask::PAGE_ENTRIES).query).await;
+            let Some(Answer::Directory { entries, .. }) = listing else { break };
+
+            // `trees_ahead` is a stack. So the reverse order visits the first subdirectory next, as the program will.
+            let mut inodes = vec![directory];
+            for DirectoryEntry { attributes, .. } in entries.iter().rev() {
+                match attributes.kind {
+                    FileKind::Directory => trees_ahead.push(attributes.ino),
+                    _ => inodes.push(attributes.ino),
+                }
+            }
+
+            let holder = self.holder.lock();
+            // The policy pauses the inodes that another client has needed recently.
+            let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
+            inodes.retain(|ino| !holder.holds(*ino));
+            if is_shared || predicted.len() + inodes.len() > inodes_max {
+                break;
+            }
+            predicted.extend(inodes);
+        }
+        self.holder.lock().predicted = predicted;
+    }
+}

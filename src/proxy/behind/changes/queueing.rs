@@ -1,0 +1,73 @@
+//! Executes a command on the shadow, and queues it. Both happen under one lock, so both have the same order.
+
+use super::steps::CommandCall;
+use crate::behind::calls::WriteBehindClient;
+use crate::behind::holder::Holder;
+use crate::behind::queue::AlteredBytes;
+use crate::client::caller;
+use crate::client::changes::Touch;
+use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{Command, Credentials, Ino, Refusal, Reply};
+
+impl WriteBehindClient {
+    /// Execute a command that is `Plan::Ready` on the shadow, and queue it if it succeeds. `file` is the file that
+    /// may get a new version. `None`: there is no delegation.
+    pub(super) fn execute(
+        &self,
+        holder: &mut Holder,
+        call: CommandCall,
+        file: Option<Ino>,
+    ) -> Option<Result<Reply, Refusal>> {
+        let CommandCall { credentials, command, body, .. } = call;
+        let time = holder.next_time()?;
+        let delegation = holder.delegation.as_mut()?;
+        let used = delegation.shadow.uses(command);
+        let (reply, change) = match delegation.shadow.execute(credentials, time, command) {
+            Ok(executed) => executed,
+            Err(refusal) => return Some(Err(refusal)),
+        };
+
+        // Outdate the cached answers of the cluster, and the earlier answers of the shadow.
+        let touched = Touch::of(command);
+        if !touched.is_empty()
+            && let Some(cache) = self.shared.cache.get()
+        {
+            cache.begin_queued(&touched);
+            cache.invalidate_shadow_answers(Some(used));
+        }
+
+        // If the queue is lost, the front end gives errors to the programs whose changes of files were in it. So record
+        // the caller, unless the command changes no file, like a lock or a close.
+        let changes_files = !touched.is_empty() || file.is_some();
+        if changes_files && let Some(programs) = self.programs.get() {
+            // 0 stands for a command for which no thread waits.
+            programs.note_queued(caller::thread().unwrap_or(0));
+        }
+
+        // Reads of the altered bytes must wait until the cluster has this change.
+        let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
+        holder.queue.push_change(change, body.clone(), altered, touched);
+        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
+        if has_full_request {
+            // The sender either pauses, or waits for its requests in flight. Each wait has its own notification.
+            self.wake_sender.notify_one();
+            self.request_filled.notify_one();
+        }
+        Some(Ok(reply))
+    }
+
+    /// Queue the report that a file was closed, if the file is borrowed. `false`: the report was not queued.
+    pub fn queue_close(&self, ino: Ino) -> bool {
+        let mut holder = self.holder.lock();
+        if !holder.queue.has_space() || holder.usable_for(ino).is_none() {
+            return false;
+        }
+        let close = Command::Closed { inodes: vec![ino] };
+        let body = Bytes::new();
+        let call = CommandCall { within: None, credentials: Credentials::default(), command: &close, body: &body };
+        // The shadow does not refuse the close of one file, so any outcome means that the report is queued.
+        let outcome = self.execute(&mut holder, call, None);
+        outcome.is_some()
+    }
+}

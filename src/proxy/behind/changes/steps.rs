@@ -1,0 +1,80 @@
+//! A command on its way into the queue: what must happen next, and what was found out so far.
+
+use crate::behind::policy::Reason;
+use crate::behind::walk::Forecast;
+use bytes::Bytes;
+use keelfs_fs::{Answer, Command, Credentials, FileKind, Ino, Location, Refusal, Reply, SessionId};
+use keelfs_protocol::Failure;
+
+/// A command, as a front end has submitted it.
+#[derive(Clone, Copy)]
+pub(crate) struct CommandCall<'a> {
+    /// The only session that may execute the command; `None`: any.
+    pub within: Option<SessionId>,
+    pub credentials: Credentials,
+    pub command: &'a Command,
+    pub body: &'a Bytes,
+}
+
+/// What must happen next for a command.
+pub(super) enum NextStep {
+    /// Nothing: the shadow has executed or refused the command.
+    Done(Result<Reply, Refusal>),
+    /// Find out which inode has this name, so that a grant can ask for it.
+    LookUp(Location),
+    /// List the directories that the program will reach next, so that this command's grant can include their inodes.
+    LookAhead(Forecast),
+    /// Send the command synchronously, for this reason.
+    Synchronous(Reason),
+    /// Queued changes were lost meanwhile, so check again whether the calling program is affected.
+    CheckCaller,
+}
+
+/// What was found out for a command that the shadow cannot execute yet.
+#[derive(Default)]
+pub(super) struct Preparation {
+    /// The names of the command that were looked up, each with its inode. `None`: the name does not exist.
+    pub(super) found: Vec<(Location, Option<Ino>)>,
+    /// [`NextStep::LookAhead`] was done. It is done at most once for a command.
+    pub(super) has_looked_ahead: bool,
+}
+
+impl Preparation {
+    /// Forget each lookup whose grant has come: the grant of the inode that it found, or of the directory if it found
+    /// none. If the shadow still does not know the name, the name is then looked up again.
+    ///
+    /// A lookup only says what a grant should ask for, and another client can outdate it:
+    ///
+    /// 1. The lookup of `b` finds inode 7.
+    /// 2. The other client gives the name `b` to inode 8.
+    /// 3. The grant brings inode 7, which no longer has that name. So the shadow still does not know `b`.
+    pub(super) fn forget_granted(&mut self, is_borrowed: impl Fn(Ino) -> bool) {
+        self.found.retain(|(at, ino)| {
+            let is_granted = match ino {
+                Some(ino) => is_borrowed(*ino),
+                None => is_borrowed(at.parent),
+            };
+            !is_granted
+        });
+    }
+
+    /// Record the answer to the lookup of a name of this command. `false`: the command cannot be queued.
+    pub(super) fn add_lookup(
+        &mut self,
+        command: &Command,
+        at: Location,
+        answer: Result<Answer, Failure>,
+    ) -> Result<bool, Failure> {
+        let is_rename = matches!(command, Command::Rename { .. });
+        let ino = match answer {
+            // The move of a directory is never queued.
+            Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => return Ok(false),
+            Ok(Answer::Attributes(found)) => Some(found.ino),
+            Err(Failure::Refused(Refusal::NoSuchName)) => None,
+            Ok(_) | Err(Failure::Refused(_)) => return Ok(false),
+            Err(failure) => return Err(failure),
+        };
+        self.found.push((at, ino));
+        Ok(true)
+    }
+}
