@@ -1,0 +1,58 @@
+//! The [`Holder`], and what it says about the borrowed inodes.
+
+use super::delegation::Delegation;
+use crate::behind::policy::{Policy, Reason};
+use crate::behind::queue::Queue;
+use crate::behind::walk::Walk;
+use keelfs_fs::{Ino, LogIndex, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The state of write-behind in one client. It outlasts each single delegation.
+#[derive(Default)]
+pub struct Holder {
+    pub delegation: Option<Delegation>,
+    pub queue: Queue,
+    /// Decides when to borrow, and which inodes to avoid because other clients use them.
+    pub policy: Policy,
+    /// Follows a program that goes through a whole tree, such as `rm -r`.
+    pub walk: Walk,
+    /// The inodes that the program which `walk` follows will probably reach next. The next grant asks for them too.
+    pub predicted: Vec<Ino>,
+    /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
+    /// each grant also supplies the numbers for new inodes.
+    pub wanted: Option<BTreeSet<Ino>>,
+    /// The wanted inodes for which the unconfirmed grant asks. `None`: there is no such grant.
+    pub(super) requested: Option<Vec<Ino>>,
+    /// The latest time that a program has seen in the attributes of a file. Later changes must get later times.
+    pub(super) latest_seen_time: Timestamp,
+    /// The proxy is being closed, so no more commands are queued.
+    pub is_closing: bool,
+    /// How many changes were lost so far. A change of this number shows that there was a new loss.
+    pub lost_changes: usize,
+    /// How many delegations were recalled so far.
+    pub recalls: u64,
+    /// How many changes were sent directly instead of being queued, for each reason.
+    pub synchronous: BTreeMap<Reason, u64>,
+}
+
+impl Holder {
+    /// Whether the sender has nothing to do.
+    pub fn is_idle(&self) -> bool {
+        self.delegation.is_none() && self.wanted.is_none() && !self.queue.has_unsent()
+    }
+
+    /// Whether this inode is borrowed, even if the delegation is no longer usable.
+    pub fn holds(&self, ino: Ino) -> bool {
+        self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
+    }
+
+    pub fn delegation_id(&self) -> Option<LogIndex> {
+        self.delegation.as_ref().map(|delegation| delegation.id)
+    }
+
+    /// The id of the delegation, if it holds this inode and is usable.
+    pub fn usable_for(&self, ino: Ino) -> Option<LogIndex> {
+        let delegation = self.delegation.as_ref()?;
+        if delegation.shadow.holds(ino) && delegation.is_usable() { Some(delegation.id) } else { None }
+    }
+}
