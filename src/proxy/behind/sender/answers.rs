@@ -1,0 +1,68 @@
+//! Applies the final answer to a request.
+//!
+//! A status confirms the entries of the request, which are then durable. A refusal ends the session, and the queue is
+//! given up.
+
+use super::request::{FlushResult, PendingFlush};
+use crate::behind::calls::WriteBehindClient;
+use crate::behind::queue::Queue;
+use crate::session::Session;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::Refusal;
+use std::time::Instant;
+
+impl WriteBehindClient {
+    /// Apply the final answer to the oldest request in flight, and wake the calls that wait.
+    pub(super) fn apply_answer(&self, session: &Session, request: PendingFlush, result: FlushResult) {
+        let PendingFlush { flush, payload, sent, .. } = request;
+        let last = flush.entries.last().map_or(0, |entry| entry.number);
+        let received = Instant::now();
+        let mut holder = self.holder.lock();
+
+        // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request. All its
+        // entries then count as confirmed, and this answer no longer matters.
+        let was_given_up = holder.queue.confirmed >= last;
+        match result {
+            _ if was_given_up => {}
+            Ok(status) => {
+                holder.queue.confirm(last, &payload, received - sent.at);
+                holder.confirm(session.id, &flush.entries, status, sent, received);
+                self.report_durable(&holder.queue);
+            }
+            Err(refusal) => {
+                // Either the session has ended, or the cluster has refused an entry because of a defect. In the second
+                // case the session still lives, but the client treats it as ended too: the session can queue nothing
+                // more, and may lack locks that programs count on.
+                self.shared.current.note_ended(session, self.shared.opens.lock().len());
+                let why = match refusal {
+                    Refusal::SessionEnded => "the cluster has not heard from this mount in time",
+                    _ => "the cluster has refused one of them, which is a defect of keelfs",
+                };
+                self.give_up(&mut holder, why);
+            }
+        }
+        // While these changes were queued, the cache could not answer for the objects that they touch. Lift that ban.
+        if let Some(cache) = self.shared.cache.get() {
+            cache.end_queued(payload.touched);
+        }
+
+        // Skip the sender's next pause if a full request is waiting, or if the delegation must be returned.
+        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
+        if has_full_request || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable()) {
+            self.wake_sender.notify_one();
+        }
+        self.progress.notify_waiters();
+    }
+
+    /// Tell the front end which changes can no longer be lost.
+    fn report_durable(&self, queue: &Queue) {
+        let Some(programs) = self.programs.get() else { return };
+        // The unconfirmed changes are the latest ones. If they are all locks and closes, giving them up would count as
+        // no loss, so the front end may treat everything as durable.
+        if queue.changes_files() {
+            programs.note_durable_except(queue.changes);
+        } else {
+            programs.note_durable();
+        }
+    }
+}
