@@ -2,7 +2,7 @@
 //!
 //! The files of a snapshot have inode numbers of their own, so the ordinary queries can read them. A [`Snapshot`] is
 //! therefore only a client whose paths begin at the snapshot's root: its `read("/notes")` is [`Client::read`] from
-//! there. [`Snapshot::restore`] is in `backup/restore/snapshot.rs`.
+//! there. [`Snapshot::restore`] is in `backup/restore/snapshot/library.rs`.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};

@@ -1,0 +1,130 @@
+//! The reasons to refuse the restore of a *source*, a file or directory in a snapshot, to a *target*, a path in the
+//! live tree.
+//!
+//! Most checks keep a restore from destroying more than the user intends. For example, an old `app.db` beside a newer
+//! journal `app.db-wal` would be a damaged database.
+
+use crate::backup::restore::journals::{JournalNames, Journals};
+use crate::backup::restore::staging::Plan;
+use crate::client::{Client, Error, ErrorKind, Existing, OptionNames, Result, TreePath};
+use crate::fs::*;
+use crate::proxy::ask;
+use crate::text::printable;
+
+/// Fail if the directory above the target is known to be missing. This only gives a better message: if the lookup
+/// itself fails, that is left to the caller's lookup of the target.
+pub(super) async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
+    let Some((above, _)) = to.split() else { return Ok(()) };
+    if let Ok(None) = live.find(&above).await {
+        let why = format!("{above} does not exist; restore or create that directory");
+        return Err(Error::new(ErrorKind::NotFound, why));
+    }
+    Ok(())
+}
+
+/// Check whether the directory `from` may be restored to `to`. An empty or absent target is always allowed.
+pub(super) fn check_directory(
+    plan: &Plan,
+    from: &TreePath,
+    to: &TreePath,
+    existing: Existing,
+    options: &OptionNames,
+) -> Result {
+    let Some(first) = plan.old_names.first() else { return Ok(()) };
+    // A user who restores `/app/data` to `/app` probably means "into `/app`", but would replace all of `/app`.
+    let is_target_above_source = from != to && from.as_ref().starts_with(to);
+    if is_target_above_source {
+        let why = format!(
+            "everything beside {from} would be deleted; {} names the copy itself, not its directory",
+            options.to
+        );
+        return Err(Error::new(ErrorKind::AlreadyExists, why));
+    }
+    if existing == Existing::Refuse {
+        return Err(taken(&format!("it is not empty, it contains {}", printable(first.as_bytes())), options));
+    }
+    Ok(())
+}
+
+/// Check whether a source that is no directory may replace what was `found` at the target.
+pub(super) async fn check_file(
+    live: &Client,
+    source: Attributes,
+    found: Option<Attributes>,
+    from: &TreePath,
+    to: &TreePath,
+    existing: Existing,
+    options: &OptionNames,
+) -> Result {
+    match found.map(|old| old.kind) {
+        Some(FileKind::Directory) => {
+            let why = format!(
+                "it is a directory, and that of the snapshot is none; give the new path of the file with {}",
+                options.to
+            );
+            Err(Error::new(ErrorKind::IsADirectory, why))
+        }
+        Some(_) if existing == Existing::Refuse => Err(taken("it exists", options)),
+        Some(FileKind::File) if source.kind == FileKind::Symlink => check_link_over_file(live, source, from, to).await,
+        _ => Ok(()),
+    }
+}
+
+/// Refuse to replace a file with a symbolic link that may lead to this very file, because that would destroy the file.
+async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, to: &TreePath) -> Result {
+    let link_target = live.ask(ask::read_link(link.ino)).await?;
+    let may_lead_there = if link_target.starts_with(b"/") {
+        // An absolute link cannot be followed, because it is unknown where the tree is mounted. At its former path, the
+        // link is only put back as it was. At any other path, assume the worst.
+        from != to
+    } else {
+        let (directory, _) = to.parent_and_name()?;
+        match live.follow_from(directory, &link_target).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            real => real.is_ok_and(|real| real == *to),
+        }
+    };
+    if !may_lead_there {
+        return Ok(());
+    }
+    let why = format!(
+        "the snapshot has a symbolic link to {}, which may be this very file; restore the target of the link",
+        printable(&link_target)
+    );
+    Err(Error::new(ErrorKind::WrongKind, why))
+}
+
+/// Refuse to put an old database beside a newer journal, or an old journal beside its database.
+///
+/// `since` is the index of the snapshot if the source returns to its former path. A journal counts as newer if it was
+/// written after that index. Without `since`, every journal that has data counts as newer.
+pub(super) async fn check_journals(
+    live: &Client,
+    source: Attributes,
+    to: &TreePath,
+    since: Option<LogIndex>,
+    options: &OptionNames,
+) -> Result {
+    let mut journals = Journals::new(live);
+    // Some databases are directories. No source of any kind may go to or below their journal, such as `pg_wal`.
+    // `Certain` ignores names such as `wal`, which may be ordinary directories.
+    let mut conflict = journals.conflict_of_directory(to, JournalNames::Certain).await?;
+    // Other databases are one file, with a journal such as `app.db-wal` beside it.
+    if conflict.is_none() && source.kind == FileKind::File {
+        conflict = journals.conflict_of_file(to, since.unwrap_or(LogIndex(0))).await?;
+    }
+    let Some(conflict) = conflict else { return Ok(()) };
+    Err(Error::other(format!(
+        "{conflict}. Restore the whole directory of the database with {}, which undoes all later changes in that \
+         directory. If this is no database, choose another name with {}",
+        options.replace, options.to
+    )))
+}
+
+/// The error for a target that is in use, with the options that would help.
+fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
+    Error::new(
+        ErrorKind::AlreadyExists,
+        format!("{why}; name a new path with {to}, keep what is there with {missing}, or delete it with {replace}"),
+    )
+}

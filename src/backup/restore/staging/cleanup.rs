@@ -1,0 +1,188 @@
+//! Cleans up after a restore. The tree was built in a hidden directory, and one command was to *publish* it: to make it
+//! visible at the *target*, the path that is restored.
+//!
+//! * After a success, the hidden directory has either become the target by a rename, or has the target's old entries
+//!   and is deleted. Failures now only cause warnings.
+//! * After a failure, the hidden directory has the unfinished tree, and is deleted. The error says whether the target
+//!   has changed, and how to delete what is left.
+
+use super::hidden::Staging;
+use super::plan::Placement;
+use super::publish::Unpublished;
+use crate::backup::restore::steps;
+use crate::backup::restore::upload::Top;
+use crate::client::{Error, Existing, remove_entry};
+use crate::fs::*;
+use crate::proxy::{Failure, ask};
+use std::time::Duration;
+
+/// After a failure, the hidden directory is deleted. If the deletion takes longer than this, a warning announces it.
+const SILENT_TIME: Duration = Duration::from_secs(1);
+
+impl Staging {
+    /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
+    /// target the time and the expiry of the saved directory. A failure here no longer fails the restore.
+    pub(super) async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
+        let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
+            // After a rename, the hidden directory is the target, and lacks only its expiry.
+            return self.set_expiry(self.ino(), top.expiry).await;
+        };
+        if self.only_adds() {
+            // The target keeps all its attributes, and nothing was replaced. Only the hidden directory must go.
+            return self.remove_old().await;
+        }
+
+        let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
+        self.finish_quota(old_quota, top.quota, *keeps_quota).await;
+        tokio::select! {
+            () = self.remove_old() => {}
+            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
+        }
+        // In an exchange, the parent of the hidden directory is the target itself.
+        self.set_parent_mtime(top.mtime).await;
+
+        // The root cannot expire.
+        let target = self.plan.parent.ino;
+        if target != Ino::ROOT {
+            // If a backup has no expiry for its directory, the target loses its own.
+            let default = self.plan.is_backup.then_some(ExpiryChange::Clear);
+            self.set_expiry(target, top.expiry.or(default)).await;
+        }
+    }
+
+    /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
+    /// now. Without restore steps, the exchange could not replace the quota, so that is done here.
+    async fn finish_quota(&self, old: Quota, saved: Quota, keeps_quota: bool) {
+        // If the archive of another program has no quota, that says nothing about the saved directory.
+        let is_saved_known = self.plan.is_backup || saved.is_limited();
+        if old == saved || !is_saved_known {
+            return;
+        }
+        let is_replaced = if keeps_quota {
+            false
+        } else if self.steps.has_restore_steps {
+            // The entry that made the tree visible has set the quota.
+            true
+        } else {
+            self.steps.submit(Command::SetQuota { ino: self.plan.parent.ino, quota: saved }).await.is_ok()
+        };
+
+        let path = &self.plan.path;
+        let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
+        let old = text(old);
+        let new = text(saved);
+        if is_replaced {
+            (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
+        } else {
+            (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
+        }
+    }
+
+    async fn set_expiry(&self, ino: Ino, expiry: Option<ExpiryChange>) {
+        let Some(expiry) = expiry else { return };
+        if let Err(failure) = self.steps.submit(Command::SetExpiry { ino, expiry }).await {
+            (self.warn)(&format!("cannot restore the expiry of {}: {failure}", self.plan.path));
+        }
+    }
+
+    /// Remove the hidden directory, which has the old entries after an exchange.
+    async fn remove_old(&self) {
+        let Staging { hidden, hidden_path, steps, .. } = self;
+        let parent = self.plan.parent.ino;
+        let removed = if self.existing == Existing::Refuse {
+            // This restore may delete no files, and has found the target empty. But others may have created files there
+            // since, which are now in the hidden directory. So that directory is removed only if it is empty.
+            let command = Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) };
+            steps.submit(command).await
+        } else {
+            remove_entry(&steps.client, parent, hidden).await
+        };
+        match removed {
+            Ok(()) => {}
+            Err(Failure::Refused(Refusal::NotEmpty)) => (self.warn)(&format!(
+                "{} was empty at the start: what others have created there since is now in {hidden_path}",
+                self.plan.path
+            )),
+            Err(failure) => (self.warn)(&format!(
+                "cannot delete what was replaced: {failure}; delete it with {}",
+                self.removal_command()
+            )),
+        }
+    }
+
+    /// Set the modification time of the directory that contained the hidden one. Removing the hidden directory has
+    /// changed that time. A failure is ignored.
+    async fn set_parent_mtime(&self, mtime: Option<TimeChange>) {
+        let changes = AttributeChanges { mtime, ..AttributeChanges::default() };
+        let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
+    }
+
+    /// Clean up after a failure: remove the hidden directory, unless `interrupted` comes first. Returns the error, with
+    /// what has become of the target. If it is unknown whether the tree was published, nothing is removed.
+    pub(super) async fn abandon(
+        &self,
+        Unpublished { error, is_unknown }: Unpublished,
+        interrupted: impl Future<Output = ()>,
+    ) -> Error {
+        let path = &self.plan.path;
+        let hidden_path = &self.hidden_path;
+        if is_unknown {
+            let advice = match self.existing {
+                Existing::Replace => "Repeating this restore is safe",
+                // --replace would delete files that this restore was told to keep.
+                Existing::Refuse | Existing::Keep => "If files are still missing, repeat this restore",
+            };
+            return error.and(&format!(
+                "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
+                 {path} is complete, delete any remainder with {}",
+                self.removal_command()
+            ));
+        }
+
+        // This future never ends. It only prints its warning while the removal runs.
+        let warn_if_slow = async {
+            tokio::time::sleep(SILENT_TIME).await;
+            (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
+            std::future::pending().await
+        };
+        let is_removed = tokio::select! {
+            removed = self.remove_hidden() => removed.is_ok(),
+            () = warn_if_slow => false,
+            () = interrupted => false,
+        };
+        let error = error.and(&format!("{path} was not changed"));
+        if is_removed {
+            error
+        } else {
+            error.and(&format!("delete the unfinished copy with {}", self.removal_command()))
+        }
+    }
+
+    /// The shell command with which the user can delete the hidden directory.
+    fn removal_command(&self) -> String {
+        format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
+    }
+
+    /// Remove the hidden directory with the unfinished tree.
+    async fn remove_hidden(&self) -> Result<(), Failure> {
+        let client = &self.steps.client;
+        let parent = &self.plan.parent;
+        let parent_now = client.ask(ask::attributes(parent.ino)).await?;
+        remove_entry(client, parent.ino, &self.hidden).await?;
+
+        // Creating and removing the hidden directory has changed the parent's modification time. The parent gets its
+        // former time back, unless others have changed its entries too. The version of a directory is the index of the
+        // last log entry that changed its names. The log entry that created the hidden directory gave its index to both
+        // directories, so the parent kept that version until the removal only if nobody else changed its names.
+        if parent_now.version == self.hidden.attributes.version {
+            self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
+        }
+        Ok(())
+    }
+}
+
+/// Quote a path that has escapes as in `\xff`, for a command that the user will copy into bash.
+pub fn bash_word(escaped: &str) -> String {
+    let is_plain = escaped.chars().all(|sign| sign.is_ascii_alphanumeric() || "/.-_".contains(sign));
+    if is_plain { escaped.into() } else { format!("$'{escaped}'") }
+}

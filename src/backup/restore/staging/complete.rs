@@ -1,0 +1,63 @@
+//! Takes a restore from its upload to its end: waits until the hidden directory is filled, publishes the tree, and
+//! cleans up.
+
+use super::hidden::Staging;
+use super::publish::Unpublished;
+use crate::backup::restore::databases::Databases;
+use crate::backup::restore::upload::Top;
+use crate::client::{Error, Existing};
+
+/// How a running restore communicates with the user, or with the program that has started it.
+pub trait Observer: Send {
+    /// Resolves when the user wants to end the present step, for example with Ctrl-C.
+    fn interrupted(&mut self) -> impl Future<Output = ()> + Send;
+    /// Show a warning. The restore continues.
+    fn warn(text: &str);
+}
+
+impl Staging {
+    /// Wait until `load` has filled the hidden directory, publish the tree, and clean up.
+    ///
+    /// `load` yields the number of restored names, which is returned, and the quota, expiry and time of the saved
+    /// directory. If the user interrupts `load`, the hidden directory is deleted. A second interruption ends that
+    /// deletion.
+    pub async fn complete(
+        &self,
+        load: impl Future<Output = Result<(u64, Top), Error>>,
+        observer: &mut impl Observer,
+    ) -> Result<u64, Error> {
+        let checked_load = async {
+            let loaded = load.await?;
+            self.check_databases().await?;
+            Ok(loaded)
+        };
+        let loaded = tokio::select! {
+            loaded = checked_load => loaded,
+            () = observer.interrupted() => Err(Error::other(format!("cannot restore {}: interrupted", self.plan.path))),
+        };
+        // The user cannot interrupt the publishing, whose reply tells whether the target has changed.
+        let published = match loaded {
+            Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
+            Err(error) => Err(Unpublished::certainly(error)),
+        };
+        match published {
+            Ok((names, top)) => {
+                self.finish(&top, observer.interrupted()).await;
+                Ok(names)
+            }
+            Err(unpublished) => Err(self.abandon(unpublished, observer.interrupted()).await),
+        }
+    }
+
+    /// Fail if a database runs in a target that is to be replaced. The callers have checked this before the upload too,
+    /// but an upload can take hours.
+    async fn check_databases(&self) -> Result<(), Error> {
+        if self.existing != Existing::Replace || self.plan.is_forced {
+            return Ok(());
+        }
+        let databases = Databases::at(&self.steps.client, &self.plan.path).await?;
+        let Some(evidence) = databases.running.first() else { return Ok(()) };
+        let why = format!("a database was started during the restore: {evidence}. Stop it, and repeat the restore");
+        Err(Error::other(why).during("restore", &self.plan.path))
+    }
+}

@@ -1,0 +1,129 @@
+//! Creates the hidden directory of a restore, and begins the upload into it.
+//!
+//! The creation also shows whether all nodes know the commands for restores, the [`RestoreStep`]s. The upload is told
+//! how much the *target*, the path that is restored, can take. So a tree that is too large fails early.
+
+use super::plan::{Placement, Plan};
+use crate::backup::restore::steps::StepSender;
+use crate::backup::restore::upload::{Headroom, SavedAttributes, Upload};
+use crate::client::{Client, Error, Existing, TreePath};
+use crate::fs::*;
+use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
+use crate::proxy::Failure;
+use bytes::Bytes;
+
+/// Only root may read the tree before it is complete.
+const HIDDEN_MODE: u32 = 0o700;
+
+/// A restore whose hidden directory exists.
+pub struct Staging {
+    pub(super) plan: Plan,
+    /// Whether the present content of the target is replaced, is kept (`--missing`), or is not allowed to exist.
+    pub(super) existing: Existing,
+    pub(super) steps: StepSender,
+    pub(super) hidden: DirectoryEntry,
+    pub(super) hidden_path: TreePath,
+    /// See [`Observer::warn`](super::Observer::warn).
+    pub(super) warn: fn(&str),
+}
+
+impl Staging {
+    /// Create the hidden directory.
+    pub async fn create(client: &Client, plan: Plan, existing: Existing, warn: fn(&str)) -> Result<Staging, Error> {
+        let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
+        let name = format!("{}{}", RestoreStep::HIDDEN, uuid::Uuid::new_v4().simple());
+        let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
+        let location = Location { parent: plan.parent.ino, name: name.clone() };
+
+        // Try to create the directory with a `RestoreStep`. If that is refused as unsupported, some nodes run an
+        // earlier release, and the whole restore uses ordinary commands.
+        let mut steps = StepSender { client: client.as_root(), has_restore_steps: true };
+        let mut made = make_hidden(&steps, &location).await;
+        if made == Err(Refusal::Unsupported.into()) {
+            steps.has_restore_steps = false;
+            check_exchange(&steps, &plan, &name).await?;
+            made = make_hidden(&steps, &location).await;
+        }
+
+        // The entry is needed for `remove_entry`. It comes from no listing, so it has no position (cookie) in one.
+        let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
+        // The restored tree must not inherit an expiry or access lists from the directory around the hidden one.
+        steps.disinherit(&hidden.attributes).await.map_err(failed)?;
+        let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
+        Ok(Staging { plan, existing, steps, hidden, hidden_path, warn })
+    }
+
+    /// Begin to fill the hidden directory. With `checks_limits`, the upload fails as soon as it exceeds a limit of the
+    /// target, such as a quota. Pass `false` if an incremental backup follows, because that may delete the excess.
+    pub fn upload(&self, checks_limits: bool) -> Upload {
+        let headroom = checks_limits.then(|| self.headroom());
+        Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
+    }
+
+    /// The inode of the hidden directory. The publishing commands call it `inner`: it is the entry `name` of their
+    /// `directory`.
+    pub(super) fn ino(&self) -> Ino {
+        self.hidden.attributes.ino
+    }
+
+    /// Whether only missing names are restored.
+    pub(super) fn only_adds(&self) -> bool {
+        self.existing == Existing::Keep
+    }
+
+    /// The attributes that the target has after the restore, unless an archive has others.
+    fn default_attributes(&self) -> SavedAttributes {
+        match &self.plan.placement {
+            Placement::Rename(_) => SavedAttributes::of_new_directory(),
+            Placement::Exchange { old, .. } => old.clone(),
+        }
+    }
+
+    /// How much the upload may create. With more, the publishing command would certainly be refused. That command
+    /// accepts a restored tree that fits into the quotas, or is no larger than the old content that it replaces.
+    fn headroom(&self) -> Headroom {
+        let Plan { old_names, placement, space, .. } = &self.plan;
+        let room_in = |allowance: Option<Allowance>| match allowance {
+            Some(Allowance { available, .. }) if old_names.is_empty() => available,
+            // The target's old content will be deleted, which may free the whole quota.
+            Some(Allowance { limit, available: 1.. }) => limit,
+            // Either there is no quota, or the quota is full. The old content may exceed a full quota by any amount,
+            // and a restored tree of the same size would be accepted. So no bound is known.
+            _ => u64::MAX,
+        };
+
+        // An exchange moves the old and the new names of the target in one log entry, so their total size is limited.
+        // A rename moves only the name of the hidden directory.
+        let is_rename = matches!(placement, Placement::Rename(_));
+        let name_bytes_max = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
+        let old_name_bytes: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
+        Headroom {
+            name_bytes: if is_rename { usize::MAX } else { name_bytes_max.saturating_sub(old_name_bytes) },
+            files: room_in(space.and_then(|space| space.files)),
+            bytes: room_in(space.and_then(|space| space.bytes)),
+        }
+    }
+}
+
+async fn make_hidden(steps: &StepSender, location: &Location) -> Result<Attributes, Failure> {
+    let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
+    steps.make(location.clone(), NewNode::Directory, changes, Bytes::new()).await
+}
+
+/// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded.
+///
+/// The check sends an exchange with `free_name`, which does not exist, so the command is refused in any case. The
+/// reason for the refusal tells whether the nodes know the command.
+async fn check_exchange(steps: &StepSender, plan: &Plan, free_name: &Name) -> Result<(), Error> {
+    let Plan { path, placement: Placement::Exchange { .. }, parent, .. } = plan else { return Ok(()) };
+    let trial = Command::ExchangeEntries { directory: parent.ino, name: free_name.clone(), inner: parent.ino };
+    let result = steps.submit(trial).await;
+    if result == Err(Refusal::Unsupported.into()) {
+        Err(Error::other(format!(
+            "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
+             directories; upgrade all nodes, or name a new directory"
+        )))
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,152 @@
+//! Looks at the *target* of a restore, the path that the user has named, before anything is changed.
+//!
+//! The restored tree is built in a hidden directory, and the plan says where. For example, if `/app` does not exist,
+//! the hidden directory is created in `/`, and later renamed. If `/app` is a directory, the hidden directory is created
+//! inside it, and the two later exchange their entries.
+
+use crate::backup::restore::upload::SavedAttributes;
+use crate::client::{Client, Error, ErrorKind, TreePath};
+use crate::fs::*;
+use crate::proxy::{Failure, ask};
+
+/// What a restore has found at its target before changing anything, and how the restored tree will be put there.
+pub struct Plan {
+    /// The path of the target.
+    pub(super) path: TreePath,
+    /// The names in the target now.
+    pub old_names: Vec<Name>,
+    pub(super) placement: Placement,
+    /// The directory in which the hidden one is created: the target if that exists, and otherwise its parent.
+    pub(super) parent: Attributes,
+    pub(super) parent_path: TreePath,
+    /// The room in the quotas that will apply to the restored tree. `None`: it is unknown, or no quota can apply.
+    pub(super) space: Option<Space>,
+    /// Whether the tree comes from a backup of keelfs or from a snapshot. These record the quota and the expiry of the
+    /// saved directory, which replace those of the target. The archive of another program usually records neither.
+    pub(super) is_backup: bool,
+    /// Whether the restore goes on although a database runs in the target.
+    pub is_forced: bool,
+}
+
+/// How the tree becomes visible.
+pub(super) enum Placement {
+    /// The target does not exist. The hidden directory gets this name.
+    Rename(Name),
+    /// The target is a directory, whose entries are exchanged or merged.
+    Exchange {
+        /// The attributes of the target before the restore.
+        old: SavedAttributes,
+        /// The target keeps its quota, instead of getting that of the archive.
+        keeps_quota: bool,
+    },
+}
+
+impl Plan {
+    /// Look at the target. It must be a directory, or a free name in a directory.
+    pub async fn new(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
+        let failed = |failure: Failure| Error::call("restore", path, &failure);
+        let mut plan = match client.find(path).await.map_err(failed)? {
+            Some(found) if found.kind != FileKind::Directory => {
+                return Err(Error::other(format!(
+                    "cannot restore {path}: it exists, and is not a directory; name another path"
+                )));
+            }
+            Some(found) => Plan::for_exchange(client, path, found, is_backup).await.map_err(failed)?,
+            None => Plan::for_rename(client, path, is_backup).await?,
+        };
+
+        // Knowing the room in the quotas lets an upload that is too large fail early. If the query fails, nothing is
+        // lost, because the publishing command checks the quotas in any case.
+        if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
+            plan.space = client.ask(ask::space(ino)).await.ok();
+        }
+        Ok(plan)
+    }
+
+    async fn for_exchange(
+        client: &Client,
+        path: &TreePath,
+        target: Attributes,
+        is_backup: bool,
+    ) -> Result<Plan, Failure> {
+        // The target keeps its quota in two cases. The archive of another program usually records no quota. And a
+        // client with a scoped certificate sees its directory as the root, whose quota the nodes forbid it to change.
+        let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
+        let old = read_attributes(client, &target).await?;
+        let entries = client.entries(target.ino, usize::MAX).await?;
+        Ok(Plan {
+            path: path.clone(),
+            old_names: entries.into_iter().map(|entry| entry.name).collect(),
+            placement: Placement::Exchange { old, keeps_quota },
+            parent: target,
+            parent_path: path.clone(),
+            space: None,
+            is_backup,
+            is_forced: false,
+        })
+    }
+
+    async fn for_rename(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
+        let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
+        let found = client.find(&parent_path).await.map_err(|failure| Error::call("restore", path, &failure))?;
+        let Some(parent) = found else {
+            let why = format!("{parent_path} does not exist; restore or create that directory");
+            return Err(Error::new(ErrorKind::NotFound, why).during("restore", path));
+        };
+        Ok(Plan {
+            path: path.clone(),
+            old_names: Vec::new(),
+            placement: Placement::Rename(name),
+            parent,
+            parent_path,
+            space: None,
+            is_backup,
+            is_forced: false,
+        })
+    }
+
+    /// The lowest directory whose present quota, if it has one, will apply to the restored tree. That is the target if
+    /// it keeps its quota, and otherwise the directory above the target. `None`: the target is the root and gets a new
+    /// quota, so no present quota will apply.
+    async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
+        let replaces_quota = matches!(self.placement, Placement::Exchange { keeps_quota: false, .. });
+        if !replaces_quota {
+            return Ok(Some(self.parent.ino));
+        }
+        let Some((above, _)) = self.path.split() else { return Ok(None) };
+        Ok(Some(client.resolve(&above).await?.ino))
+    }
+
+    /// After a restore, programs may still have replaced or deleted files open, and so not see the restored ones. The
+    /// returned filter selects such files, so that the caller can ask which mounts still use them.
+    ///
+    /// If the target exists, the filter selects all that was below it. `is_return` says that the tree is restored to
+    /// the path at which it was saved, so a target that does not exist may have been deleted. The names of deleted
+    /// directories are unknown, so the filter then selects all directories that were deleted in the target's parent.
+    pub fn deleted_files_filter(&self, is_return: bool) -> DeletedFilesFilter {
+        match self.placement {
+            Placement::Exchange { .. } => DeletedFilesFilter { within: vec![self.parent.ino], directories_in: None },
+            Placement::Rename(_) => {
+                DeletedFilesFilter { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) }
+            }
+        }
+    }
+}
+
+/// The mode, the owner and the extended attributes of a directory in the cluster.
+pub(super) async fn read_attributes(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
+    let xattrs = match client.ask(ask::details(found.ino)).await {
+        Ok(details) => details.xattrs,
+        // A node that lacks this query cannot exchange directories either. Continue, so that `check_exchange` fails the
+        // restore with an explanation.
+        Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
+        Err(failure) => return Err(failure),
+    };
+    let changes = AttributeChanges {
+        mode: Some(found.mode),
+        uid: Some(found.uid),
+        gid: Some(found.gid),
+        ..AttributeChanges::default()
+    };
+    Ok(SavedAttributes { changes, xattrs })
+}

@@ -1,0 +1,118 @@
+//! Takes the items of the archives one by one, and finishes the uploaded tree after the last archive.
+//!
+//! Only then do the directories get their attributes: earlier, new entries would inherit from them, and change their
+//! times. The deadlines come last of all, because nothing may expire during the upload. These are the [rules](super) 4
+//! and 5.
+
+use super::attributes::{SavedAttributes, Top, invalid};
+use super::names::IfFile;
+use super::tree::{Child, TOP, Upload};
+use crate::archive::{Item, MemberKind};
+use crate::backup::restore::steps::{self, EPHEMERAL};
+use crate::backup::restore::tasks::Failed;
+use crate::fs::syntax::Virtual;
+use crate::fs::*;
+use std::collections::HashMap;
+
+impl Upload {
+    /// Start the tasks for the next item of an archive: a member, or a piece of the last member's data.
+    pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
+        let (member, data) = match item {
+            Item::Data { offset, bytes } => return self.write(offset, bytes).await,
+            Item::Member(member, data) => (member, data),
+        };
+        self.close_file().await?;
+        let node = match &member.kind {
+            MemberKind::Directory { names } => {
+                let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
+                self.directories[directory].metadata = SavedAttributes::of(&member);
+                return self.remove_unlisted(directory, names.as_deref()).await;
+            }
+            MemberKind::Link { to } => return self.link(&member.path, to).await,
+            MemberKind::File(_) => NewNode::File,
+            MemberKind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
+            MemberKind::Fifo => NewNode::Fifo,
+            MemberKind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
+            MemberKind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
+        };
+        self.make_file(member, node, data).await
+    }
+
+    /// Wait until all members of the current archive are created, so that the next archive can change the tree.
+    pub async fn end_archive(&mut self) -> Result<(), Failed> {
+        self.close_file().await?;
+        self.tasks.wait_for_all().await
+    }
+
+    /// After the last archive: give the directories their attributes, and then set all deadlines (rules 4 and 5).
+    pub async fn finish(mut self) -> Result<Top, Failed> {
+        let top = self.take_top()?;
+        let deadlines = self.finish_directories().await?;
+        self.tasks.wait_for_all().await?;
+
+        for (ino, expiry) in deadlines {
+            let steps = self.steps.clone();
+            let task = async move { steps.submit(Command::SetExpiry { ino, expiry }).await };
+            self.tasks.start(Vec::new(), 0, task).await?;
+        }
+        self.tasks.wait_for_all().await?;
+        Ok(top)
+    }
+
+    /// Take the quota and the expiry out of the attributes that the hidden directory gets, and return them for the
+    /// target. On the hidden directory, the expiry could take effect before the tree is visible.
+    ///
+    /// The modification time is returned too, so that the caller can set it last. The hidden directory may be inside
+    /// the target, and removing it from there changes the target's time.
+    fn take_top(&mut self) -> Result<Top, Failed> {
+        let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
+        let quota = steps::quota(xattrs).map_err(invalid(b""))?;
+        let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
+        xattrs
+            .retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
+        Ok(Top { quota, expiry, mtime: changes.mtime })
+    }
+
+    /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.
+    ///
+    /// Ephemeral files were uploaded like any other file, and later members may have linked to them or replaced them.
+    /// But the sessions that owned these files are not restored, so each task first removes those in its directory.
+    async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
+        let mut deadlines = HashMap::new();
+        let mut unvisited = vec![TOP];
+        while let Some(position) = unvisited.pop() {
+            let directory = &mut self.directories[position];
+            let ino = *directory.ino.wait().await;
+            let metadata = std::mem::take(&mut directory.metadata);
+            if let Some(expiry) = steps::expiry(&metadata.xattrs).map_err(invalid(&directory.path))? {
+                deadlines.insert(ino, expiry);
+            }
+
+            let mut ephemeral_names = Vec::new();
+            for (name, child) in &directory.entries {
+                match *child {
+                    Child::Directory(subdirectory) => unvisited.push(subdirectory),
+                    Child::File(file) => {
+                        // `end_archive` has waited for all tasks on files, so `file.ino` is set.
+                        let file = &self.files[file];
+                        if file.expiry == EPHEMERAL {
+                            ephemeral_names.extend(Name::new(name).ok());
+                        } else if let (Some(file_ino), Some(expiry)) = (file.ino.get(), file.expiry) {
+                            deadlines.insert(*file_ino, expiry);
+                        }
+                    }
+                }
+            }
+
+            let steps = self.steps.clone();
+            let task = async move {
+                for name in ephemeral_names {
+                    steps.unlink(Location { parent: ino, name }).await?;
+                }
+                metadata.apply(&steps, ino).await
+            };
+            self.tasks.start(directory.path.clone(), 0, task).await?;
+        }
+        Ok(deadlines)
+    }
+}

@@ -1,0 +1,179 @@
+//! Adds, replaces and removes the names of an upload, and creates its directories.
+//!
+//! A name is entered in memory at once, and a task creates it in the cluster later. For example, for the file `a/b`,
+//! the directory `a` is created if it is missing, and `b` is entered into it. If an earlier file has that name, the
+//! tasks on that file must end first. The caller gets a [`NewName`], with which its task unlinks the earlier file.
+
+use super::attributes::SavedAttributes;
+use super::headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
+use super::tree::{Child, Created, Directory, TOP, Upload};
+use crate::archive::ListedName;
+use crate::backup::restore::steps::StepSender;
+use crate::backup::restore::tasks::{Failed, shortened};
+use crate::client::{Client, remove_entry};
+use crate::fs::*;
+use crate::limits::{EXCHANGED_NAME_BYTES, PATH_BYTES_MAX};
+use crate::proxy::{Failure, ask};
+use bytes::Bytes;
+use std::collections::{HashMap, HashSet};
+
+const TOO_DEEP: &str =
+    "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
+
+/// A name that a task is about to create.
+pub(super) struct NewName {
+    parent: Created,
+    name: Name,
+    /// An earlier file still has the name in the cluster, so the task must unlink that file first.
+    needs_unlink: bool,
+}
+
+/// What [`Upload::ensure_directory`] does if a file has the very path of the directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfFile {
+    Replace,
+    Fail,
+}
+
+impl NewName {
+    /// Wait until the directory exists, and remove the file that still has the name. Returns the name, now free.
+    pub(super) async fn make_free(self, steps: &StepSender) -> Result<Location, Failure> {
+        let location = Location { parent: *self.parent.wait().await, name: self.name };
+        if self.needs_unlink {
+            steps.unlink(location.clone()).await?;
+        }
+        Ok(location)
+    }
+}
+
+impl Upload {
+    /// Give the file at this position the name `path` in memory, and create the missing directories above it. The
+    /// caller's task creates the returned name in the cluster.
+    pub(super) async fn name_file(&mut self, path: &[u8], file: usize) -> Result<NewName, Failed> {
+        let parent_end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let parent = self.ensure_directory(&path[..parent_end], IfFile::Fail).await?;
+        self.enter(parent, path, Child::File(file)).await
+    }
+
+    /// The position of the directory at this path. It is created if it is missing, and so are those above it.
+    pub(super) async fn ensure_directory(&mut self, path: &[u8], if_file: IfFile) -> Result<usize, Failed> {
+        let mut at = TOP;
+        // `path[..end]` is the path up to and including `name`.
+        let mut end = 0;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            let slash = usize::from(end > 0);
+            end += slash + name.len();
+            let may_replace_file = if_file == IfFile::Replace && end == path.len();
+            at = match self.directories[at].entries.get(name) {
+                Some(Child::Directory(subdirectory)) => *subdirectory,
+                Some(Child::File(_)) if !may_replace_file => {
+                    return Err(Failed::because(
+                        &path[..end],
+                        "it is a file or a symbolic link, and the archive has names below it",
+                    ));
+                }
+                // The directory must be created, and so must all directories in the rest of the path, `path[end..]`.
+                // That rest is limited, so that a single member cannot create any number of directories.
+                _ if path.len() - end > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
+                _ => self.make_directory(at, &path[..end]).await?,
+            };
+        }
+        Ok(at)
+    }
+
+    /// Start a task that creates a directory in the directory at the position `parent`. Returns the new position.
+    async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
+        let directory = self.directories.len();
+        let ino = Created::default();
+        let metadata = SavedAttributes::of_new_directory();
+        self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
+        let new_name = self.enter(parent, path, Child::Directory(directory)).await?;
+
+        let steps = self.steps.clone();
+        let task = async move {
+            let at = new_name.make_free(&steps).await?;
+            let made = steps.make(at, NewNode::Directory, AttributeChanges::default(), Bytes::new()).await?;
+            let _ = ino.set(made.ino);
+            Ok(())
+        };
+        self.tasks.start(path.into(), 0, task).await?;
+        Ok(directory)
+    }
+
+    /// Enter a child into its parent in memory, under the last name of this path. The caller's task creates the name.
+    async fn enter(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        // The name is invalid if the path is empty, which means that a file is to be the top of the tree.
+        let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
+        let old = self.directories[parent].entries.insert(name.into(), child);
+        if old.is_some() {
+            // The headroom does not get back what the replaced child has used. From now on it would be too small, and
+            // could refuse a tree that fits. So leave the check to the command that makes the tree visible.
+            self.headroom = None;
+        }
+        self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
+        self.vacate(parent, valid, old).await
+    }
+
+    /// Prepare the removal of `old`, the child that has had this name so far.
+    ///
+    /// For a file, this waits until all tasks on the file have ended, and leaves the unlink to the caller's task.
+    /// For a directory, it waits for all tasks, because any of them may work below the directory, and then removes the
+    /// directory with its content.
+    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<NewName, Failed> {
+        let parent = self.directories[parent].ino.clone();
+        match old {
+            None => {}
+            Some(Child::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
+            Some(Child::Directory(directory)) => {
+                self.tasks.wait_for_all().await?;
+                let Directory { ino, path, .. } = &self.directories[directory];
+                let removed = remove_directory(&self.steps.client, &parent, &name, ino).await;
+                removed.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
+            }
+        }
+        Ok(NewName { parent, name, needs_unlink: matches!(old, Some(Child::File(_))) })
+    }
+
+    /// In an incremental backup, a directory lists all its `names`. Remove the directory's other entries, because they
+    /// were deleted after the previous backup. Other archives have no such list.
+    pub(super) async fn remove_unlisted(
+        &mut self,
+        directory: usize,
+        names: Option<&[ListedName]>,
+    ) -> Result<(), Failed> {
+        let Some(names) = names else { return Ok(()) };
+        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
+        let deleted: Vec<_> =
+            self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
+        for (name, old) in deleted {
+            let Ok(name) = Name::new(&name) else { continue };
+            let vacated = self.vacate(directory, name, Some(old)).await?;
+            let steps = self.steps.clone();
+            let task = async move { vacated.make_free(&steps).await.map(drop) };
+            self.tasks.start(self.directories[directory].path.clone(), 0, task).await?;
+        }
+        Ok(())
+    }
+
+    /// Subtract a new name from the headroom. The error says which limit it exceeds.
+    fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), &'static str> {
+        let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
+        if parent == TOP {
+            *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
+        }
+        if let Child::File(file) = child {
+            *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
+        }
+        *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;
+        Ok(())
+    }
+}
+
+/// Remove the directory `ino` with its content.
+async fn remove_directory(client: &Client, parent: &Created, name: &Name, ino: &Created) -> Result<(), Failure> {
+    let attributes = client.ask(ask::attributes(*ino.wait().await)).await?;
+    // The cookie is a position in a listing, which the removal does not use.
+    let entry = DirectoryEntry { name: name.clone(), cookie: 0, attributes };
+    remove_entry(client, *parent.wait().await, &entry).await
+}
