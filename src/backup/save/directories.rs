@@ -1,0 +1,124 @@
+//! Walks through the directories of a backup, depth first, and writes each into the archive.
+//!
+//! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
+//! then the subdirectories of that page. An *increment* contains only what has changed since an earlier backup.
+
+use super::read_ahead::{in_task, prefetch};
+use super::walk::{Error, FirstName, Walk, is_socket, join, member};
+use crate::archive::MemberKind;
+use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino};
+use crate::proxy::ask;
+use futures_util::{StreamExt, stream};
+use std::vec::IntoIter;
+
+/// Files whose attributes and contents are read ahead.
+const FILES_AHEAD: usize = 64;
+
+/// A directory whose entries are being written.
+struct OpenDirectory {
+    pub(super) path: Vec<u8>,
+    /// Everything below the directory is written: this is a full backup, or the directory or one above it was moved.
+    saves_all: bool,
+    pub(super) ino: Ino,
+    /// The position (cookie) of the last entry that was listed, or 0 before the first page.
+    after: u64,
+    /// The subdirectories in the current page that are still to be written.
+    subdirectories: IntoIter<DirectoryEntry>,
+}
+
+impl Walk<'_, '_> {
+    pub(super) async fn run(&mut self) -> Result<(), Error> {
+        let failed = |failure| Error::Call(self.top.clone(), failure);
+        let top = self.source.resolve(self.top).await.map_err(failed)?;
+        if top.kind != FileKind::Directory {
+            return Err(Error::NotDirectory);
+        }
+        let is_moved = self.is_moved(top.ino).await.map_err(failed)?;
+
+        // The directories from the top down to the current one.
+        let mut stack = vec![self.open_directory(top, Vec::new(), is_moved).await?];
+        while let Some(directory) = stack.last_mut() {
+            // Descend into the next subdirectory of the current page.
+            if let Some(entry) = directory.subdirectories.next() {
+                let path = join(&directory.path, &entry);
+                let subdirectory = self.open_directory(entry.attributes, path, directory.saves_all).await?;
+                stack.push(subdirectory);
+                continue;
+            }
+
+            // The page is done. Write the files of the next page, or leave the directory after its last page.
+            let page = self.source.next_page(directory.ino, &mut directory.after).await;
+            let Some(page) = page.map_err(|failure| self.failed(&directory.path, failure))? else {
+                stack.pop();
+                continue;
+            };
+            let (subdirectories, files): (Vec<_>, Vec<_>) =
+                page.into_iter().partition(|entry| entry.attributes.kind == FileKind::Directory);
+            directory.subdirectories = subdirectories.into_iter();
+            self.write_files(directory, files).await?;
+        }
+        Ok(())
+    }
+
+    /// Begin with a directory, and write its member if it belongs to the backup.
+    async fn open_directory(
+        &mut self,
+        found: Attributes,
+        path: Vec<u8>,
+        parent_saves_all: bool,
+    ) -> Result<OpenDirectory, Error> {
+        let failed = |failure| self.failed(&path, failure);
+        let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
+        let saves_all = parent_saves_all || self.since.is_none_or(|since| details.moved > since);
+        let is_top = path.is_empty();
+        let mut belongs_to_backup = saves_all || is_top || self.has_changed(&found);
+
+        // In an increment, a directory lists its names. An unchanged directory is written too if one of its files is.
+        // When tar extracts that file, the directory's modification time changes, and this member lets tar set it back.
+        let mut names = None;
+        if self.since.is_some() {
+            let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;
+            names = Some(listed);
+            belongs_to_backup |= has_included_files;
+        }
+
+        if belongs_to_backup {
+            let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
+            self.writer.member(&member)?;
+        }
+        Ok(OpenDirectory { path, saves_all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
+    }
+
+    /// Write those of these entries that belong to the backup. None of them is a directory.
+    async fn write_files(&mut self, directory: &OpenDirectory, entries: Vec<DirectoryEntry>) -> Result<(), Error> {
+        let mut wanted = Vec::new();
+        for entry in entries {
+            if is_socket(&entry) {
+                self.omitted.sockets += 1;
+            } else if directory.saves_all || self.is_included(&entry.attributes) {
+                wanted.push(entry);
+            } else if entry.attributes.nlink > 1 {
+                // An earlier archive has this unchanged file under this name. Remember the name, so that a further name
+                // below a moved directory can be written as a link, without the data.
+                let first = FirstName { path: join(&directory.path, &entry), is_written: false };
+                self.first_names.entry(entry.attributes.ino).or_insert(first);
+            }
+        }
+
+        let source = self.source;
+        let read_ahead = |entry: DirectoryEntry| {
+            let source = source.clone();
+            in_task(async move {
+                let prefetched = prefetch(&source, &entry).await;
+                (entry, prefetched)
+            })
+        };
+        let mut files = stream::iter(wanted).map(read_ahead).buffered(FILES_AHEAD);
+        while let Some((entry, prefetched)) = files.next().await {
+            let path = join(&directory.path, &entry);
+            let prefetched = prefetched.map_err(|failure| self.failed(&path, failure))?;
+            self.write_file(path, prefetched).await?;
+        }
+        Ok(())
+    }
+}

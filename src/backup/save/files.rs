@@ -1,0 +1,104 @@
+//! Writes one file of a backup into the archive: its *member*, which has the name and the attributes, and then its
+//! data.
+//!
+//! A file with hard links is written under the first name that the walk finds, and its other names become links to that
+//! name.
+
+use super::read_ahead::{Prefetched, in_task};
+use super::walk::{Error, FirstName, Walk, member};
+use crate::archive::{Content, MemberKind, Segment};
+use crate::backup::source::PIECE_BYTES;
+use crate::fs::{DirectoryEntry, FileKind, Ino};
+use crate::limits::NAME_BYTES_MAX;
+use futures_util::{StreamExt, stream};
+
+/// Larger files are read in pieces, so many at a time.
+const PIECES_AHEAD: usize = 8;
+/// The intact parts of a damaged file are saved under its name with this suffix, so that no program mistakes them for
+/// the complete file.
+pub const DAMAGED_SUFFIX: &str = ".keelfs-damaged";
+
+impl Walk<'_, '_> {
+    /// Write the member for anything but a directory or a socket, and the data of a regular file.
+    pub(super) async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
+        let attributes = found.entry.attributes;
+        if let Some(intact_parts) = &found.intact_parts {
+            return self.write_damaged_file(path, &found, intact_parts).await;
+        }
+
+        // Only the first name of a file gets its data and its extended attributes.
+        if let Some(first) = self.first_names.get(&attributes.ino) {
+            let mut link = member(path, &attributes, &found.details, MemberKind::Link { to: first.path.clone() });
+            link.xattrs.clear();
+            return Ok(self.writer.member(&link)?);
+        }
+        if attributes.nlink > 1 {
+            self.first_names.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
+        }
+
+        let rdev = attributes.rdev;
+        let kind = match attributes.kind {
+            FileKind::Symlink => MemberKind::Symlink { target: found.target.to_vec() },
+            FileKind::Fifo => MemberKind::Fifo,
+            FileKind::CharDevice => MemberKind::CharDevice { rdev },
+            FileKind::BlockDevice => MemberKind::BlockDevice { rdev },
+            // Only a regular file remains.
+            _ => {
+                let segments =
+                    self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
+                MemberKind::File(Content { size: attributes.size, segments })
+            }
+        };
+        let member = member(path, &attributes, &found.details, kind);
+        self.writer.member(&member)?;
+        if let MemberKind::File(content) = &member.kind {
+            match found.content {
+                Some(bytes) => self.writer.write(&bytes)?,
+                None => self.write_content(attributes.ino, content, &member.path).await?,
+            }
+            self.writer.pad()?;
+        }
+        self.show_progress();
+        Ok(())
+    }
+
+    /// Report a file as damaged, and write its intact parts, with holes between them, under a name that ends with
+    /// [`DAMAGED_SUFFIX`]. If no part is intact, or that name would be too long, the file is only reported.
+    async fn write_damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, intact: &[Segment]) -> Result<(), Error> {
+        let DirectoryEntry { name, attributes, .. } = &found.entry;
+        self.omitted.damaged.push(self.top.join(&path));
+        let has_room_for_suffix = name.as_bytes().len() + DAMAGED_SUFFIX.len() <= NAME_BYTES_MAX;
+        if intact.is_empty() || !has_room_for_suffix {
+            return Ok(());
+        }
+
+        let content = Content { size: attributes.size, segments: Some(intact.into()) };
+        let new_path = [&path[..], DAMAGED_SUFFIX.as_bytes()].concat();
+        self.writer.member(&member(new_path, attributes, &found.details, MemberKind::File(content.clone())))?;
+        self.write_content(attributes.ino, &content, &path).await?;
+        Ok(self.writer.pad()?)
+    }
+
+    /// Read the data of a file in pieces, several at a time, and write the pieces in order.
+    async fn write_content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
+        let source = self.source;
+        // The archive stores the ranges of data extended to whole tar blocks, and leaves out the holes between them.
+        let ranges = content.blocks().into_iter().flat_map(split_into_pieces);
+        let read = |Segment { offset, length }| {
+            let source = source.clone();
+            in_task(async move { source.bytes(ino, offset, length as u32).await })
+        };
+        let mut pieces = stream::iter(ranges).map(read).buffered(PIECES_AHEAD);
+        while let Some(piece) = pieces.next().await {
+            let piece = piece.map_err(|failure| self.failed(path, failure))?;
+            self.writer.write(&piece)?;
+            self.show_progress();
+        }
+        Ok(())
+    }
+}
+
+fn split_into_pieces(segment: Segment) -> impl Iterator<Item = Segment> {
+    let offsets = (segment.offset..segment.end()).step_by(PIECE_BYTES as usize);
+    offsets.map(move |offset| Segment { offset, length: PIECE_BYTES.min(segment.end() - offset) })
+}

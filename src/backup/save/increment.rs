@@ -1,0 +1,68 @@
+//! Decides which names belong to an incremental backup.
+//!
+//! An *increment* contains only what has changed since the log entry of an earlier backup:
+//!
+//! * All names of an inode that has changed. A rename or a new link counts as a change of the inode.
+//! * Everything below a directory that was moved ([`Details::moved`]). The inodes there have not changed, but the
+//!   earlier backup has them at other paths.
+//! * With each directory that is written, the list of all its names. A restore deletes the names that the list lacks.
+//!
+//! An unchanged file may have one name below a moved directory, `moved/a`, and another name elsewhere, `old/b`. After a
+//! restore, the two must still be one inode. What the increment contains depends on the name that the walk finds first:
+//!
+//! * `old/b`: it is not written, because an earlier archive has it. `moved/a` is written as a link to `old/b`.
+//! * `moved/a`: it is written with its data, so a restore creates a new inode. `old/b` is then written too, as a link
+//!   to `moved/a`, or else it would keep the inode from the earlier archive.
+//!
+//! [`Details::moved`]: crate::fs::Details::moved
+
+use super::walk::{Walk, is_socket};
+use crate::archive::ListedName;
+use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino};
+use crate::proxy::{Failure, ask};
+
+impl Walk<'_, '_> {
+    /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
+    /// archive already has the file under another name, below a moved directory. In the second case, a restore creates
+    /// a new inode for the file, so this name must be written too, as a link to that inode.
+    pub(super) fn is_included(&self, file: &Attributes) -> bool {
+        self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
+    }
+
+    /// Whether the inode has changed since the earlier backup. For a full backup, every inode counts as changed.
+    pub(super) fn has_changed(&self, found: &Attributes) -> bool {
+        self.since.is_none_or(|since| found.change > since)
+    }
+
+    /// Whether the top directory or one above it was moved since the earlier backup. That backup may then have saved
+    /// another directory at the same path, so the increment must contain everything.
+    pub(super) async fn is_moved(&self, top: Ino) -> Result<bool, Failure> {
+        let Some(since) = self.since else { return Ok(false) };
+        let mut at = top;
+        loop {
+            if self.source.ask(ask::details(at)).await?.moved > since {
+                return Ok(true);
+            }
+            if at == self.source.root() {
+                return Ok(false);
+            }
+            at = self.source.ask(ask::parent(at)).await?.ino;
+        }
+    }
+
+    /// All names in a directory, sorted, and whether any file among them belongs to the increment.
+    pub(super) async fn list_names(&self, ino: Ino) -> Result<(Vec<ListedName>, bool), Failure> {
+        let mut names = Vec::new();
+        let mut has_included_files = false;
+        let mut after = 0;
+        while let Some(page) = self.source.next_page(ino, &mut after).await? {
+            for DirectoryEntry { name, attributes, .. } in page.iter().filter(|entry| !is_socket(entry)) {
+                let is_directory = attributes.kind == FileKind::Directory;
+                has_included_files |= !is_directory && self.is_included(attributes);
+                names.push(ListedName { name: name.as_bytes().to_vec(), is_directory });
+            }
+        }
+        names.sort();
+        Ok((names, has_included_files))
+    }
+}

@@ -1,0 +1,48 @@
+//! Walks through a tree, and writes it into a tar archive. Each name in the tree becomes one *member* of the archive.
+//!
+//! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
+//! then the subdirectories of that page. A file with hard links is written under the first name that the walk finds,
+//! and its other names become links to that name. So the memory holds only one page of each directory on the current
+//! path, and these first names. The attributes and contents of small files are read ahead, many at a time.
+//!
+//! An *increment* contains only what has changed since the log entry of an earlier backup.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `walk` | the state of a walk, and its results |
+//! | `increment` | which names belong to an increment |
+//! | `read_ahead` | reads small files before they are needed |
+//! | `directories`, `files` | write the members |
+
+mod directories;
+mod files;
+mod increment;
+mod read_ahead;
+mod walk;
+
+pub use files::DAMAGED_SUFFIX;
+pub(super) use read_ahead::in_task;
+pub(super) use walk::join;
+pub use walk::{Error, Omitted};
+
+use super::source::Source;
+use crate::archive::Writer;
+use crate::client::TreePath;
+use crate::fs::LogIndex;
+use std::collections::HashMap;
+use walk::Walk;
+
+/// Write the tree below the directory `top`. With `since`, write an increment: only what the log entries after `since`
+/// have changed. `progress` is called with the number of members and of bytes that were written so far.
+pub async fn save(
+    source: &Source,
+    top: &TreePath,
+    since: Option<LogIndex>,
+    writer: &mut Writer<'_>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Omitted, Error> {
+    let mut walk =
+        Walk { source, writer, since, first_names: HashMap::new(), omitted: Omitted::default(), progress, top };
+    walk.run().await?;
+    Ok(walk.omitted)
+}

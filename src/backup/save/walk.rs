@@ -1,0 +1,86 @@
+//! The state and the results of a walk that writes a tree into a tar archive. Each name becomes one *member* of the
+//! archive.
+
+use crate::archive::{Member, MemberKind, Writer};
+use crate::backup::nightly::record::is_record;
+use crate::backup::source::Source;
+use crate::client::TreePath;
+use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
+use crate::proxy::Failure;
+use std::collections::HashMap;
+use std::io;
+
+/// What an archive lacks.
+#[derive(Default)]
+pub struct Omitted {
+    /// The number of sockets. An archive cannot contain them.
+    pub sockets: u64,
+    /// The files whose data is damaged on the disk of a stopped node.
+    pub damaged: Vec<TreePath>,
+}
+
+/// Why a tree cannot be saved.
+pub enum Error {
+    /// The archive cannot be written.
+    Archive(io::Error),
+    /// This path of the tree cannot be read.
+    Call(TreePath, Failure),
+    /// The path that is to be saved is no directory.
+    NotDirectory,
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::Archive(error)
+    }
+}
+
+/// One walk through the tree. Its paths begin at the saved directory, as in the archive.
+pub(super) struct Walk<'a, 'w> {
+    pub(super) source: &'a Source,
+    pub(super) writer: &'a mut Writer<'w>,
+    /// For an increment: the log entry of the backup before it.
+    pub(super) since: Option<LogIndex>,
+    /// The first name of each file with hard links that the walk has found so far.
+    pub(super) first_names: HashMap<Ino, FirstName>,
+    pub(super) omitted: Omitted,
+    /// Is called with the number of members and of bytes that were written so far.
+    pub(super) progress: &'a mut dyn FnMut(u64, u64),
+    /// The saved directory.
+    pub(super) top: &'a TreePath,
+}
+
+/// The first name of a file with hard links. The other names are written as links to it.
+pub(super) struct FirstName {
+    pub(super) path: Vec<u8>,
+    /// Whether this archive contains the file. If not, the file is unchanged, and an earlier archive has it at `path`.
+    pub(super) is_written: bool,
+}
+
+impl Walk<'_, '_> {
+    pub(super) fn failed(&self, path: &[u8], failure: Failure) -> Error {
+        Error::Call(self.top.join(path), failure)
+    }
+
+    pub(super) fn show_progress(&mut self) {
+        (self.progress)(self.writer.members, self.writer.bytes);
+    }
+}
+
+/// Describe an inode for the archive. The extended attributes in which the root records the nightly backups are left
+/// out, because they describe the cluster and not its files.
+pub(super) fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind) -> Member {
+    let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
+    let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();
+    Member { path, kind, mode, uid, gid, atime, mtime, xattrs }
+}
+
+/// The path of an entry of this directory. The top directory has the empty path.
+pub(in crate::backup) fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
+    let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
+    [directory, slash, entry.name.as_bytes()].concat()
+}
+
+pub(super) fn is_socket(entry: &DirectoryEntry) -> bool {
+    entry.attributes.kind == FileKind::Socket
+}
