@@ -1,0 +1,95 @@
+//! What a search for *subjects*, the containers and services that use a mount, starts from: the facts about the mount,
+//! and the answers of the *engines*, Docker and Podman.
+//!
+//! A *workload* is a container or service that has processes. The *history* of a subject is what earlier checks have
+//! seen and done.
+
+use crate::fs::{Harm, Ino};
+use crate::machine::error::ExitError;
+use crate::machine::host::engines::{Container, Engine};
+use crate::machine::host::fstab::FstabLine;
+use crate::machine::host::mount_table::Device;
+use crate::machine::host::workloads::Workload;
+use crate::machine::mount::restarts::history_file::Histories;
+use crate::machine::mount::restarts::subject::SubjectKey;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Finds the subjects for one check. The fields are what the check knows about its mount.
+pub struct Discovery<'a> {
+    /// The mount point, and the device of the live mount.
+    pub path: &'a Path,
+    pub device: Device,
+    /// The devices of all mounts that were at this path, including the live one.
+    pub devices: BTreeSet<Device>,
+    /// The lines of fstab that bind a directory of this mount elsewhere.
+    pub binds: &'a [FstabLine],
+    /// From when on a container that starts should get the live mount, as time since the boot. A new mount waits until
+    /// all of `binds` show it, but only for a limited time. This is when that wait ended. `None`: it has not ended.
+    pub binds_back_at: Option<Duration>,
+    /// The mount is *settling*: it is new, or has just had an outage.
+    pub is_settling: bool,
+    /// The workloads with a process that the mount has fenced, and what each has lost.
+    pub fenced: BTreeMap<Workload, Harm>,
+    /// Asks the cluster whether an inode has been deleted.
+    pub is_deleted: &'a dyn Fn(Ino) -> bool,
+    pub histories: &'a Histories,
+    /// The containers that keelfs has ended and not yet started.
+    pub pending_starts: &'a BTreeMap<SubjectKey, PendingStart>,
+}
+
+/// A container that keelfs has ended, and must start again.
+pub struct PendingStart {
+    pub name: String,
+    pub ended: Instant,
+}
+
+/// What the engines have answered.
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// The engines that run, and have answered.
+    pub(super) engines: Vec<Engine>,
+    pub(super) containers: Vec<Container>,
+    /// Why an engine has not answered.
+    pub(super) failure: Option<ExitError>,
+}
+
+impl Inventory {
+    pub(super) fn take() -> Inventory {
+        let mut inventory = Inventory::default();
+        for engine in Engine::ALL {
+            match engine.containers() {
+                Ok(Some(containers)) => {
+                    inventory.engines.push(engine);
+                    inventory.containers.extend(containers);
+                }
+                // The engine does not run.
+                Ok(None) => {}
+                Err(why) => inventory.failure = Some(why),
+            }
+        }
+        inventory
+    }
+}
+
+impl Discovery<'_> {
+    /// Whether a container uses the mount: it has a history, or it has been started with a volume whose source is in
+    /// the mount. The second test is needed because the previous mount may be of a release that kept no histories.
+    pub(super) fn is_user(&self, container: &Container) -> bool {
+        let has_history = key_of_container(container).is_some_and(|key| self.histories.contains_key(&key));
+        let was_ever_started = container.status != "created";
+        let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
+        has_history || (was_ever_started && points.any(|point| container.has_source_in(point)))
+    }
+}
+
+/// The key of a container that an engine has listed. `None`: only its volumes stay the same over a restart.
+pub(super) fn key_of_container(container: &Container) -> Option<SubjectKey> {
+    match container {
+        Container { unit: Some(unit), .. } => Some(SubjectKey::Unit(unit.clone())),
+        Container { swarm_service: Some(service), .. } => Some(SubjectKey::SwarmService(service.clone())),
+        Container { is_supervised: true, .. } | Container { is_deleted_by_stop: true, .. } => None,
+        _ => Some(SubjectKey::Container(container.engine, container.id.clone())),
+    }
+}

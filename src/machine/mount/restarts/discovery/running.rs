@@ -1,0 +1,140 @@
+//! Decides whether a *workload*, a container or service that has processes, uses the mount, and whether it works. If it
+//! uses the mount, it is a *subject*, which the mount may restart.
+//!
+//! For example, a container is faulty if its table of mounts has the device of a dead mount. The *engines* are Docker
+//! and Podman. The *history* of a subject is what earlier *checks* of the mount have seen and done.
+
+use super::known::{Discovery, Inventory, key_of_container};
+use crate::fs::Harm;
+use crate::machine::host::engines::{Container, Engine};
+use crate::machine::host::manager;
+use crate::machine::host::mount_table::{LocalView, MountTable};
+use crate::machine::host::workloads::{self, Workload};
+use crate::machine::mount::dead_mounts::Search;
+use crate::machine::mount::restarts::rules::{Fault, History, SubjectState};
+use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
+use crate::proxy::since_boot;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a subject must run to count as working. After this time, Docker too counts a start as successful.
+const STABLE_TIME: Duration = Duration::from_secs(10);
+
+impl Discovery<'_> {
+    /// The subject for a workload that has processes. `None`: it does not use the mount, or its state is not clear yet.
+    pub(super) fn running(&self, workload: &Workload, inventory: &Inventory, search: &mut Search) -> Option<Subject> {
+        let pid = workload.main_process()?;
+        let began = workload.began()?;
+        let table = workloads::table_of(pid);
+        let volumes = self.volumes_in(&table);
+        let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
+        let key = self.key_of(workload, container).unwrap_or(SubjectKey::Volumes(volumes.clone()));
+
+        // A container also depends on the mount if it shares a namespace, such as the network, of a container that uses
+        // the mount: its *provider*. When the provider restarts, the container is left behind in the old namespace.
+        let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
+        let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
+        let has_old_namespace = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
+        // A service needs no volume to count as a user. It is a workload only because the administrator has listed it
+        // in `/etc/keelfs/containers`.
+        let may_use_mount = !volumes.is_empty() || !providers.is_empty() || workload.unit().is_some();
+
+        let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
+        let state = match fault {
+            None if !may_use_mount => return None,
+            // The container has processes, but its engine does not call it running: it is starting or stopping.
+            _ if container.is_some_and(|container| !container.runs()) => SubjectState::Changing,
+            Some(fault) => SubjectState::Faulty(fault),
+            None if workload.is_paused() => return None,
+            None if self.has_deleted_volume(pid) => SubjectState::Faulty(Fault::DeletedVolume),
+            None if since_boot() >= began + STABLE_TIME => SubjectState::Works,
+            // While a container starts, it still has the mounts of the host, which would pass for its volumes, and so
+            // give it a wrong key. So a young container is ignored for now if its key is new and consists of volumes.
+            None if matches!(key, SubjectKey::Volumes(_)) && !self.histories.contains_key(&key) => return None,
+            None => SubjectState::Young,
+        };
+        let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
+
+        // The owner can forbid restarts by a label, which only the engine knows. So a container whose engine has not
+        // answered is never ended. But a container that no engine has listed may also belong to neither engine, as one
+        // of Kubernetes may. It lacks an answer only if a request has failed, or if its key names an engine.
+        let is_unlisted_container = container.is_none() && workload.unit().is_none();
+        let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
+        if is_unlisted_container && lacks_answer {
+            subject.may_end = false;
+        }
+        Some(subject)
+    }
+
+    /// The directories of the live mount and its predecessors that this table has, sorted and separated by commas.
+    fn volumes_in(&self, table: &MountTable) -> String {
+        let MountTable(entries) = table;
+        let mounts = entries.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
+        let directories: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
+        Vec::from_iter(directories).join(", ")
+    }
+
+    fn has_deleted_volume(&self, pid: u32) -> bool {
+        workloads::volume_inodes(pid, self.device).into_iter().any(self.is_deleted)
+    }
+
+    /// The key that identifies a running workload across restarts. `None`: only its volumes stay the same.
+    fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<SubjectKey> {
+        let is_own =
+            |key: &&SubjectKey| matches!(key, SubjectKey::Container(_, id) if workload.container_id() == Some(id));
+        match (container, workload.unit()) {
+            (Some(container), _) => key_of_container(container),
+            (None, Some(unit)) => Some(SubjectKey::Unit(unit.into())),
+            // No engine has listed the container. Docker may be down: with `live-restore`, its containers keep running.
+            (None, None) if manager::has_systemd() && workload.is_of_docker() => {
+                Some(SubjectKey::Container(Engine::Docker, workload.container_id()?.into()))
+            }
+            // An earlier check may have seen the container while its engine still answered.
+            (None, None) => self.histories.keys().find(is_own).cloned(),
+        }
+    }
+
+    /// What a running workload has lost, or wrongly sees in place of the live mount. `table` has its mounts.
+    fn fault_of(
+        &self,
+        workload: &Workload,
+        key: &SubjectKey,
+        table: &MountTable,
+        search: &mut Search,
+    ) -> Option<Fault> {
+        if let Some(harm) = self.fenced.get(workload) {
+            return Some(Fault::Loss(*harm));
+        }
+
+        let began = workload.began()?;
+        let is_older_than_mount = self.binds_back_at.is_none_or(|back_at| began <= back_at);
+        // A workload may see the local directory under the mount point, and not the mount.
+        let sees_local_directory = match table.local_view(self.device) {
+            // Its volume is that local directory, or is in it.
+            Some(LocalView::Inside) => true,
+            // Its volume is a directory above the mount point, such as `/srv`. A workload that started before the mount
+            // may have missed it, and a restart can help. One that started later lacks the mount because its volume
+            // leaves out the mounts below `/srv`. That is how the owner has set it up, and no fault.
+            Some(LocalView::Above) => is_older_than_mount,
+            None => false,
+        };
+        let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
+
+        // Find the processes that hold a dead mount. Listing their files takes long, so do it only if there is a sign
+        // of a dead mount: a wrong volume, a settling mount, or a workload that has not worked since a mount failed.
+        let is_suspect = has_wrong_volume || self.is_settling || self.histories.get(key) == Some(&History::Awaited);
+        let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
+        affected.retain(|pid| search.holds_dead_mount(*pid));
+
+        if !has_wrong_volume && affected.is_empty() {
+            None
+        } else if !is_older_than_mount {
+            // The workload has started after the mount, so another start would give it the same wrong volume.
+            Some(Fault::LastingVolume)
+        } else if affected.iter().any(|pid| search.has_dead_open_file(*pid)) {
+            Some(Fault::Loss(Harm::DeadMount))
+        } else {
+            Some(Fault::Volume)
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Asks systemd about the units that use the mount, and decides why those that do not run are down.
+//!
+//! Such a unit is a *subject*, which the mount may restart. Its *history* is what earlier checks have seen and done.
+
+use super::known::Discovery;
+use crate::machine::error::ExitResult;
+use crate::machine::host::units::{self, Unit};
+use crate::machine::host::{containers, manager};
+use crate::machine::mount::restarts::rules::{History, Policy, SubjectState};
+use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
+use std::collections::BTreeSet;
+
+impl Discovery<'_> {
+    /// Sets the policy of the units among the subjects, and adds the units that do not run. A unit that does not run
+    /// may have left processes, and so be a running subject already. That subject is replaced.
+    pub(super) fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
+        if !manager::has_systemd() {
+            return Ok(());
+        }
+        let names = self.unit_names(subjects)?;
+        let has_any_failed = units::has_any_failed();
+        for unit in units::show(&names)? {
+            let key = SubjectKey::Unit(unit.name.clone());
+            // keelfs never repeats a job. But a job that stayed inactive, because a unit that it requires has failed,
+            // has not begun, and may be started.
+            let is_begun_job = unit.is_unfinished_job() && unit.state != "inactive";
+            let mut policy = if is_begun_job { Policy::Never } else { Policy::Restart };
+            for subject in subjects.iter_mut().filter(|subject| subject.key == key) {
+                subject.policy = policy;
+            }
+            if unit.runs() && subjects.iter().any(|subject| subject.key == key) {
+                continue;
+            }
+
+            let state = self.state_of_unit(&unit, &key, has_any_failed)?;
+            // Starting a job also starts the units that it requires. That must not repeat a job that has failed:
+            // neither this one, nor a required one. A daemon, in contrast, is started even if it requires such a job.
+            if state == SubjectState::Failed && unit.is_job {
+                let failed = units::failed_with_required(&unit.name)?;
+                if failed.iter().any(|other| other.is_job) {
+                    policy = Policy::Never;
+                }
+            }
+            subjects.retain(|subject| subject.key != key);
+            subjects.push(Subject { policy, ..Subject::new(key, state, None, None) });
+        }
+        Ok(())
+    }
+
+    /// The units to examine: those listed in `/etc/keelfs/containers`, those of the bind mounts, and those with a
+    /// history or a subject.
+    fn unit_names(&self, subjects: &[Subject]) -> ExitResult<Vec<String>> {
+        let mut names = BTreeSet::from_iter(containers::units());
+        for bind in self.binds {
+            names.insert(manager::mount_unit(&bind.target)?);
+        }
+        for key in self.histories.keys().chain(subjects.iter().map(|subject| &subject.key)) {
+            if let SubjectKey::Unit(name) = key {
+                names.insert(name.clone());
+            }
+        }
+        Ok(Vec::from_iter(names))
+    }
+
+    /// The state of a unit that is not a running subject. `has_any_failed`: some unit of the machine has failed.
+    fn state_of_unit(&self, unit: &Unit, key: &SubjectKey, has_any_failed: bool) -> ExitResult<SubjectState> {
+        // `is_down_against_orders` reads the journal, so it is called only if there is a sign of a failure.
+        let may_have_failed = has_any_failed || self.is_settling || self.histories.contains_key(key);
+        let is_given_up = self.histories.get(key) == Some(&History::GivenUp);
+        Ok(match &*unit.state {
+            "activating" if unit.repeats_after_success => SubjectState::Works,
+            "activating" | "deactivating" => SubjectState::Changing,
+            "failed" if is_given_up => SubjectState::Failed,
+            // Neither the unit nor one that it requires is marked as failed any more, as after
+            // `systemctl reset-failed`.
+            "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => SubjectState::Reset,
+            "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => SubjectState::Failed,
+            _ => SubjectState::Stopped,
+        })
+    }
+}
