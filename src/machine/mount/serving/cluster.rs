@@ -1,0 +1,154 @@
+//! Reaches the cluster for a mount: loads the certificate, finds the nodes, and looks up the directory to mount.
+//!
+//! Each of these steps may fail at first, as when all machines boot together. [`Retries`] decides whether another
+//! attempt follows.
+
+use super::request::MountRequest;
+use super::retries::{FailedAttempt, Retries};
+use crate::client;
+use crate::fs::{FileKind, Ino};
+use crate::fuse::MountOptions;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::export::Export;
+use crate::machine::mount::parent::Parent;
+use crate::machine::remote::Remote;
+use crate::net::Keys;
+use crate::proxy::{Failure, Freshness, Proxy, ask};
+use std::path::Path;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use uuid::Uuid;
+
+/// The time limit of one attempt to reach the cluster. Each attempt resolves the host names of the nodes again.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Load the certificate, as soon as it is valid by this machine's clock.
+pub(super) async fn wait_for_keys(
+    request: &MountRequest<'_>,
+    retries: &mut Retries<'_>,
+    parent: &mut Parent,
+) -> ExitResult<Option<Keys>> {
+    // `keelfs reload` sends SIGHUP, which ends a process that does not listen for it. The signal needs no further
+    // handling here, because each attempt reads the files anyway.
+    let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+    loop {
+        match client::load_keys(request.keys) {
+            Err(why) if why.date_error.is_some() => retries.report(why.into(), parent)?,
+            loaded => return Ok(loaded?),
+        }
+        retries.pause(parent).await?;
+    }
+}
+
+/// Check that the cluster could be mounted, without mounting it.
+pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOptions) -> ExitResult {
+    let keys = client::load_keys(request.keys)?;
+    let cluster = Cluster { request, keys, dir, freshness: options.freshness };
+    cluster.connect().await.map(drop).map_err(|failed| failed.why)
+}
+
+/// The cluster to mount.
+pub(super) struct Cluster<'a> {
+    pub(super) request: &'a MountRequest<'a>,
+    pub(super) keys: Option<Keys>,
+    pub(super) dir: &'a Path,
+    pub(super) freshness: Freshness,
+}
+
+/// What a mount shows.
+pub(super) struct MountedTree {
+    pub(super) proxy: Proxy,
+    pub(super) cluster: Uuid,
+    /// The mounted directory.
+    pub(super) root: Ino,
+}
+
+impl Cluster<'_> {
+    /// Wait until the cluster responds, and return its tree and the directory to mount.
+    pub(super) async fn wait_until_ready(
+        &self,
+        mut retries: Retries<'_>,
+        parent: &mut Parent,
+    ) -> ExitResult<MountedTree> {
+        loop {
+            match self.connect().await {
+                Ok(tree) => return Ok(tree),
+                Err(why) => retries.report(why, parent)?,
+            }
+            // The cluster gets at least the time of one full attempt, before a mount is served without a majority.
+            if retries.started.elapsed() >= ATTEMPT_TIMEOUT
+                && let Some(tree) = self.without_majority().await
+            {
+                return Ok(tree);
+            }
+            retries.pause(parent).await?;
+        }
+    }
+
+    /// The tree for a mount of the root beside a node, without any response of the cluster. `None` for other mounts.
+    ///
+    /// Such a mount is in the kernel already. While it is not served, programs wait in the kernel, where the option
+    /// `timeout=` does not apply. So it should be served even without a majority. Serving needs the id of the cluster,
+    /// which the node has passed as an argument, and the inode number of the mounted directory. Only for the root is
+    /// that number known without a lookup.
+    async fn without_majority(&self) -> Option<MountedTree> {
+        if !self.request.at_once || self.request.export.path != "/" {
+            return None;
+        }
+        let remote = self.look_up().await.ok()?;
+        Some(MountedTree { proxy: self.proxy(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
+    }
+
+    /// Resolves the names of the nodes.
+    async fn look_up(&self) -> ExitResult<Remote> {
+        let names = self.request.export.nodes.clone();
+        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
+        let found = found.context(|| format!("cannot look up {}", self.request.export.nodes))??;
+        // The default id is nil, with which `Remote` accepts any cluster that responds.
+        Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
+    }
+
+    fn proxy(&self, remote: &Remote) -> Proxy {
+        remote.proxy(&format!("mount {}", self.dir.display()))
+    }
+
+    /// One attempt to reach the cluster.
+    async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
+        let remote = self.look_up().await?;
+        // The addresses may lead to nodes of several clusters, of which `remote` must use only one.
+        remote.choose_cluster().await?;
+        // Keep to the cluster that responds now, even if another cluster responds at these addresses later.
+        let remote = remote.pinned().await?;
+        Ok(self.find_tree(remote).await?)
+    }
+
+    /// Finds the directory to mount. The root needs no lookup. But so far, only one node is known to respond, and the
+    /// cluster may be unable to answer reads. So if another process waits to use the mount, the root is looked up too,
+    /// as a test.
+    async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
+        let Export { nodes, path } = self.request.export;
+        let proxy = self.proxy(&remote);
+        let cluster = remote.cluster().await?;
+        // With `at_once`, the mount is in the kernel already, where programs may be waiting for it.
+        let is_awaited = self.request.parent_waits || self.request.at_once;
+        if path == "/" && !is_awaited {
+            return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });
+        }
+
+        let client = client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT);
+        let find = ask::resolve(path.as_bytes());
+        let found = match self.freshness {
+            Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
+            // The user has chosen stale reads, for which one node is enough.
+            Freshness::Nearest => client.peek(find).await,
+        };
+        match found {
+            Ok(found) if found.kind == FileKind::Directory => Ok(MountedTree { proxy, cluster, root: found.ino }),
+            Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
+            Err(why @ Failure::Refused(_)) => {
+                Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))
+            }
+            Err(why) => Err(ExitError::new(Exit::Unavailable, format!("the nodes at {nodes} respond, but {why}"))),
+        }
+    }
+}

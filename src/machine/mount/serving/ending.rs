@@ -1,0 +1,54 @@
+//! Waits for the end of a mount that is being served, and then unmounts it, or leaves it dead.
+
+use crate::fuse::Mount;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::mount::incidents;
+use crate::machine::mount::restarts::Findings;
+use crate::node::signals::Signals;
+use crate::proxy::Proxy;
+use parking_lot::Mutex;
+
+/// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster. Meanwhile, tell the cluster
+/// of fenced programs, and of the `findings` of the thread that restarts containers and services.
+pub(super) async fn serve_until_end(
+    mounted: Mount,
+    proxy: Proxy,
+    findings: &Mutex<Findings>,
+    mut signals: Signals,
+) -> ExitResult {
+    let ended = tokio::select! {
+        () = signals.next() => Ok(()),
+        never = incidents::follow(mounted.fences(), findings, proxy.clone()) => match never {},
+        end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
+        () = proxy.nodes().superseded() => return Err(abandon(mounted)),
+    };
+    unmount(mounted, &proxy).await?;
+    ended
+}
+
+/// Ends the mount after `keelfs recover` has replaced its cluster. The mount cannot move to the new cluster, which may
+/// lack inodes that the kernel knows.
+///
+/// The mount is left dead, as if its process were killed: keelfs replaces a dead mount, and restarts its users. An
+/// unmount would look like a user's decision, and nothing would mount the directory again.
+fn abandon(mounted: Mount) -> ExitError {
+    let message = format!(
+        "the mount at {} has ended, because `keelfs recover` has replaced its cluster; a new mount uses the new cluster",
+        mounted.path().display()
+    );
+    mounted.abandon();
+    ExitError::new(Exit::Damaged, message)
+}
+
+/// Unmounts, and closes the session. Also fails if changes that write-behind had queued were lost.
+async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
+    let path = mounted.path().to_owned();
+    let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
+    proxy.close().await;
+    let what = || format!("cannot unmount {}", path.display());
+    unmounted.context(what)?.context(what)?;
+    match proxy.write_behind_status().lost_changes {
+        0 => Ok(()),
+        lost => Err(ExitError::failed(format!("the mount at {} has lost up to {lost} changes", path.display()))),
+    }
+}

@@ -1,0 +1,46 @@
+//! Creates a mount in the kernel, and begins to serve it.
+//!
+//! These are separate steps, because a mount beside a node appears before its cluster has responded. In between, the
+//! mount is [`Unserved`].
+
+use super::cluster::MountedTree;
+use crate::fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
+use crate::machine::error::{Context, ExitResult};
+use crate::machine::mount::dead_mounts::{self, RECORDS};
+use std::path::Path;
+
+/// Create the mount in the kernel. Programs that use the mount wait until it is served.
+pub(super) async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitResult<Unserved> {
+    let what = || format!("cannot mount at {}", dir.display());
+    let at = dir.to_owned();
+    let mounted = tokio::task::spawn_blocking(move || mount_and_record(&at, options, namespace));
+    mounted.await.context(what)?.context(what)
+}
+
+/// Mount, and [record](dead_mounts) the mount's device in a file. If this process is killed, the next mount uses the
+/// record to find the programs that still hold the dead mount.
+fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
+    // A missing record deserves a warning only if the next mount would restart these programs.
+    let needs_record = options.restart && rustix::process::geteuid().is_root();
+    let is_in_our_namespace = namespace.is_ours();
+    let unserved = Unserved::mount(dir, options, namespace)?;
+    // `record` looks the mount up in this thread's table of mounts, which lacks the mounts of other namespaces.
+    let recorded = if is_in_our_namespace { dead_mounts::record(dir) } else { Ok(()) };
+    if needs_record && let Err(why) = recorded {
+        tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
+    }
+    Ok(unserved)
+}
+
+/// Begin to answer the kernel's requests for the mount at `dir`, which shows the directory `path` of the tree.
+pub(super) async fn start_serving(unserved: Unserved, tree: &MountedTree, path: &str, dir: &Path) -> ExitResult<Mount> {
+    let what = || format!("cannot mount at {}", dir.display());
+    let proxy = tree.proxy.clone();
+    let root = tree.root;
+    let path = path.to_owned();
+    let runtime = tokio::runtime::Handle::current();
+    // This process serves no other mount, so the option `memory` may limit the whole process.
+    let unserved = unserved.owning_process();
+    let mounted = tokio::task::spawn_blocking(move || unserved.serve_path(proxy, (root, path.as_bytes()), runtime));
+    mounted.await.context(what)?.context(what)
+}

@@ -1,0 +1,125 @@
+//! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
+//!
+//! The cluster may be unreachable at first, as when all machines boot together. A mount then retries, within time
+//! limits like those of NFS, and there are two orders:
+//!
+//! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
+//! * A mount *beside a node*, which the node starts for `keelfs serve --mount`, appears
+//!   [at once](MountRequest::at_once). Programs that use it wait in the kernel until the cluster responds, instead of
+//!   finding a directory without a mount.
+//!
+//! So creating the mount in the kernel and serving it are separate steps; in between, the mount is [`Unserved`].
+//!
+//! The *parent* is the process that has started this one, such as the helper of mount(8), or a node. The parent may
+//! wait for reports: why there is no mount yet, and finally that the mount exists. This process is in the *foreground*
+//! while the parent waits, and in the *background* afterwards.
+//!
+//! [`serve`] has the order of the steps. `cluster` reaches the nodes, as often as `retries` allows. `kernel` creates
+//! the mount and begins to serve it, and `ending` ends it.
+//!
+//! [`Unserved`]: crate::fuse::Unserved
+
+mod cluster;
+mod ending;
+mod kernel;
+mod request;
+mod retries;
+
+pub use cluster::probe;
+pub use request::MountRequest;
+
+use super::guard::MountPoint;
+use super::metrics;
+use super::overlap::MountedDirectory;
+use super::parent::Parent;
+use super::restarts;
+use crate::fuse::{MountOptions, Namespace};
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::process::oom;
+use crate::net::Keys;
+use crate::net::keys::reload_on_sighup;
+use crate::node::signals::Signals;
+use cluster::{Cluster, wait_for_keys};
+use ending::serve_until_end;
+use kernel::{mount, start_serving};
+use retries::{Retries, WaitLimits};
+use std::path::Path;
+
+/// Mount at `dir`, and serve until a signal arrives or a user unmounts.
+///
+/// `point` is a handle to the local directory at `dir`, which the mount will hide. With `at_once`, that directory is
+/// *closed* after the attempt to mount: it becomes inaccessible, so that programs cannot write to the local disk while
+/// nothing is mounted.
+pub async fn serve(
+    request: &MountRequest<'_>,
+    dir: &Path,
+    options: MountOptions,
+    point: Option<MountPoint>,
+) -> ExitResult {
+    oom::protect();
+    let mut signals = Signals::listen()?;
+    let mut parent = Parent::new(request.parent_waits);
+    let namespace = Namespace::named(request.namespace).context(|| "cannot mount in another namespace".into())?;
+    let what = || format!("cannot mount at {}", dir.display());
+    let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
+
+    let limits = if request.at_once { WaitLimits::unlimited() } else { WaitLimits::of(&options.retry) };
+    let mut retries = Retries::new(dir, limits);
+    let keys = tokio::select! {
+        keys = wait_for_keys(request, &mut retries, &mut parent) => keys?,
+        () = signals.next() => return Err(interrupted()),
+    };
+    reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
+
+    // A scoped certificate can make the mount read-only, and its paths begin at the certificate's directory.
+    let scope = keys.as_ref().and_then(Keys::limit);
+    let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
+    let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
+    let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
+    let path_in_whole_tree = [&scope_path[..], request.export.path.as_bytes()].concat();
+
+    // Mount and wait for the cluster, in either order.
+    let cluster = Cluster { request, keys, dir, freshness: options.freshness };
+    let metrics = metrics::options(&options)?;
+    let restart = options.restart;
+    let is_in_our_namespace = namespace.is_ours();
+    let (unserved, tree) = if request.at_once {
+        let mount_result = mount(dir, options, namespace).await;
+        // Close the directory only now, because users can mount only on directories that they can write to.
+        if let Some(point) = point {
+            point.close();
+        }
+        let mut unserved = mount_result?;
+        parent.mounted()?;
+        let tree = tokio::select! {
+            tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
+            // The mount exists and has been reported, so a signal is now a normal end, and interrupts no attempt.
+            () = signals.next() => return Ok(()),
+            ended = unserved.ended() => return ended.context(what),
+        };
+        (unserved, tree)
+    } else {
+        let tree = tokio::select! {
+            tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
+            () = signals.next() => return Err(interrupted()),
+        };
+        (mount(dir, options, namespace).await?, tree)
+    };
+    let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
+
+    // Tell other processes what this mount shows, and warn if another mount shows the same files.
+    let directory = MountedDirectory::new(tree.cluster, &path_in_whole_tree, mounted.path());
+    let _announced = directory.announce();
+    if let Some(overlap) = directory.warning() {
+        parent.warn(overlap)?;
+    }
+    // With `at_once`, the parent has got this report already, and the call does nothing.
+    parent.mounted()?;
+
+    if let Some(metrics) = metrics {
+        tokio::spawn(metrics::serve(metrics, mounted.activity()));
+    }
+    // A thread restarts the containers and services that a dead mount or a lost lock has broken.
+    let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
+    serve_until_end(mounted, tree.proxy, &findings, signals).await
+}

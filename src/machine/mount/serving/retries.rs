@@ -1,0 +1,150 @@
+//! Decides whether a failed attempt to mount is repeated, and when.
+//!
+//! The cluster may be unreachable at first, as when all machines boot together. A mount then retries with growing
+//! pauses, within time limits like those of NFS.
+//!
+//! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
+//! mount yet. This process is in the *foreground* while the parent waits, and in the *background* afterwards.
+
+use crate::client;
+use crate::fuse::Retry;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::mount::parent::Parent;
+use crate::net::DateError;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The delay before the next attempt: at first, and at most.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long mounting is tried in the foreground and in the background. These are the values of nfs(5).
+const FOREGROUND_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(10_000 * 60);
+/// How long a mount may delay the boot. systemd allows 90 seconds.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long to wait for the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct WaitLimits {
+    /// How long the process that started the mount waits for it.
+    foreground: Duration,
+    /// How long mounting is tried. `None`: for ever, and even after errors that are not temporary.
+    total: Option<Duration>,
+}
+
+impl WaitLimits {
+    pub(super) fn unlimited() -> WaitLimits {
+        WaitLimits { foreground: Duration::MAX, total: None }
+    }
+
+    /// The limits for the mount options `bg`, `fg`, `retry=` and `_netdev`.
+    pub(super) fn of(retry: &Retry) -> WaitLimits {
+        let (foreground, total) = match retry.background {
+            // `bg`: the parent does not wait for retries.
+            Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
+            // `_netdev` alone: delay the boot briefly, and then continue in the background.
+            None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
+            // `fg`, or the default: the parent waits until the last attempt.
+            _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
+        };
+        WaitLimits { foreground, total: Some(total) }
+    }
+}
+
+/// Why an attempt to load the certificate or to reach the cluster has failed.
+pub(super) struct FailedAttempt {
+    pub(super) why: ExitError,
+    /// Set if a certificate is not valid by the clock.
+    pub(super) date_error: Option<DateError>,
+}
+
+impl From<client::Error> for FailedAttempt {
+    fn from(error: client::Error) -> FailedAttempt {
+        FailedAttempt { date_error: error.date_error, why: error.into() }
+    }
+}
+
+impl From<ExitError> for FailedAttempt {
+    fn from(why: ExitError) -> FailedAttempt {
+        FailedAttempt { why, date_error: None }
+    }
+}
+
+/// The attempts to mount so far. This decides whether another one follows, and when.
+pub(super) struct Retries<'a> {
+    pub(super) dir: &'a Path,
+    limits: WaitLimits,
+    pub(super) started: Instant,
+    /// The pause before the next attempt.
+    delay: Duration,
+    /// The message of the last reported failure. Empty before the first failure.
+    reported: String,
+}
+
+impl Retries<'_> {
+    pub(super) fn new(dir: &Path, limits: WaitLimits) -> Retries<'_> {
+        Retries { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
+    }
+
+    /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
+    /// parent, unless the last attempt has failed for the same reason.
+    pub(super) fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
+        // A certificate may be refused for its dates only because a clock is wrong, as after a boot without a clock
+        // battery. So such an error counts as temporary, with one exception. "Expired" usually means just that, unlike
+        // "not valid yet", and a user at a terminal must learn of it at once. Such a user is assumed if the parent
+        // waits until the last attempt, and the time limit is short.
+        let is_about_clock = date_error.is_some();
+        let has_expired = date_error == Some(DateError::Expired);
+        let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);
+        let is_user_waiting = self.limits.foreground == Duration::MAX && is_short_wait;
+        let may_wait_for_clock = is_about_clock && !(is_user_waiting && has_expired);
+
+        let is_temporary = may_wait_for_clock || why.exit == Exit::Unavailable;
+        if let Some(total) = self.limits.total
+            && (!is_temporary || self.started.elapsed() + self.delay > total)
+        {
+            return Err(why);
+        }
+
+        if self.reported != why.message {
+            self.reported = why.message;
+            let awaited = if is_about_clock { "the clock or a new certificate" } else { "its cluster" };
+            tracing::warn!("{} waits for {awaited}: {}", self.dir.display(), self.reported);
+            parent.waiting(&self.reported)?;
+        }
+        Ok(())
+    }
+
+    /// Wait until the next attempt is due. After the time for the foreground, the parent stops waiting.
+    pub(super) async fn pause(&mut self, parent: &mut Parent) -> ExitResult {
+        if self.started.elapsed() >= self.limits.foreground {
+            parent.stop_waiting(&self.reported)?;
+        }
+        tokio::time::sleep(self.delay).await;
+        self.delay = (2 * self.delay).min(RETRY_DELAY_MAX);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuse::MountOptions;
+
+    #[test]
+    fn the_time_limits_are_those_of_nfs_and_a_boot_is_not_held_up() {
+        let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
+        let of = |argv: &[&str]| {
+            let mut options = MountOptions::default();
+            options.take(argv).unwrap();
+            let limits = WaitLimits::of(&options.retry);
+            (limits.foreground, limits.total.unwrap())
+        };
+        assert_eq!(of(&[]), (Duration::MAX, minutes(2)));
+        assert_eq!(of(&["retry=5"]), (Duration::MAX, minutes(5)));
+        assert_eq!(of(&["bg"]), (Duration::ZERO, minutes(10_000)));
+        assert_eq!(of(&["bg", "retry=1h"]), (Duration::ZERO, minutes(60)));
+        assert_eq!(of(&["_netdev", "nofail"]), (BOOT_TIMEOUT, minutes(10_000)));
+        assert_eq!(of(&["_netdev", "fg"]), (Duration::MAX, minutes(2)));
+    }
+}
