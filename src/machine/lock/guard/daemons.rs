@@ -1,0 +1,68 @@
+//! Decides which descendants of the guard belong to the command of `keelfs lock`.
+//!
+//! An *orphan* is a process whose parent has ended. It becomes a child of the guard, and still belongs to the command.
+//! A *sid* is the id of a process session: see setsid(2).
+//!
+//! The exception is a *daemon*: an orphan in another process session than the guard's. A daemon has detached on
+//! purpose, so the guard neither waits for it nor kills it.
+//!
+//! But such an orphan can also arise by accident: a script runs a program in a new process session and waits for it,
+//! and then a signal ends the script. That program still belongs to the command. So when the command gets a signal, or
+//! its first process is ended by one, the guard *keeps* the sids of the command's processes: an orphan with a kept sid
+//! does not become a daemon.
+
+use super::state::Guard;
+use crate::machine::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};
+use std::collections::BTreeSet;
+
+impl Guard {
+    /// The processes of the command: all descendants of the guard, except daemons and their descendants.
+    pub(super) fn command_processes(&self) -> Vec<Process> {
+        descendants(|pid| !self.daemon_sids.contains(&sid_of(pid)))
+    }
+
+    /// The command's processes that are children of the guard. Call this only when the first process has ended: that
+    /// process is a child of the guard too, but no orphan.
+    pub(super) fn orphans(&self) -> Vec<i32> {
+        let processes = self.command_processes();
+        processes.iter().filter(|process| process.parent == own_pid()).map(|process| process.pid).collect()
+    }
+
+    /// Keeps the present processes of the command from becoming daemons.
+    pub(super) fn keep_sids(&mut self) {
+        self.kept_sids = self.command_processes().iter().map(|process| process.sid).collect();
+    }
+
+    /// The processes for which the guard waits. An orphan in another process session is not awaited, even before two
+    /// searches have confirmed it as a daemon, and neither are its descendants. But the orphan is awaited if its sid is
+    /// kept, or if the lock is lost. A confirmed daemon is never awaited.
+    pub(super) fn awaited(&self) -> Vec<Process> {
+        descendants(|pid| {
+            let sid = sid_of(pid);
+            let cannot_be_daemon =
+                self.is_lost || pid == self.first_process || sid == own_sid() || self.kept_sids.contains(&sid);
+            // A process in another session whose parent still runs has not detached, so it passes this test. If that
+            // parent is not awaited, `descendants` leaves out the process together with the parent.
+            let is_no_orphan = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
+            !self.daemon_sids.contains(&sid) && (cannot_be_daemon || is_no_orphan())
+        })
+    }
+
+    /// Finds the process sessions without an awaited process. Those that are found twice in a row belong to daemons.
+    pub(super) fn find_daemons(&mut self) {
+        // If the first process is the guard's only child, there is no orphan. That saves reading all of `/proc`.
+        let children = std::fs::read_to_string("/proc/thread-self/children");
+        if children.is_ok_and(|children| children.trim().parse() == Ok(self.first_process)) {
+            self.daemon_sids.clear();
+            self.candidate_sids.clear();
+            return;
+        }
+
+        let sids = |processes: Vec<Process>| processes.iter().map(|process| process.sid).collect::<BTreeSet<i32>>();
+        let all_sids = sids(descendants(|_| true));
+        let awaited_sids = sids(self.awaited());
+        let candidates = &all_sids - &awaited_sids;
+        self.daemon_sids = candidates.intersection(&self.candidate_sids).copied().collect();
+        self.candidate_sids = candidates;
+    }
+}
