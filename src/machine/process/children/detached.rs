@@ -1,0 +1,83 @@
+//! Starts a `keelfs` process that may outlive this one, and quotes the end of its log for an error message.
+
+use crate::client::KEYS_VARIABLE;
+use crate::machine::error::{Context, ExitResult};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+/// A `keelfs` process to start: its arguments, and where its output goes.
+pub struct Detached<'a> {
+    pub argv: Vec<&'a OsStr>,
+    /// `None`: the same output as this process.
+    pub log: Option<&'a Path>,
+}
+
+impl Detached<'_> {
+    /// Starts this program again, with these arguments. If they include `--own-session`, the child detaches itself from
+    /// the terminal.
+    pub fn start(&self) -> ExitResult<Child> {
+        let what = || "cannot start a keelfs process".to_string();
+        let mut command = Command::new(own_program().context(what)?);
+        if let Some(log) = self.log {
+            let file = append(log).context(|| format!("cannot write {}", log.display()))?;
+            command.stdout(file.try_clone().context(what)?).stderr(file);
+        }
+        command
+            .args(&self.argv)
+            // The child's arguments say whether it uses a certificate, and which. The environment must not add one.
+            .env_remove(KEYS_VARIABLE)
+            .current_dir("/")
+            .stdin(Stdio::null())
+            .spawn()
+            .context(what)
+    }
+}
+
+fn append(log: &Path) -> std::io::Result<File> {
+    OpenOptions::new().create(true).append(true).open(log)
+}
+
+/// The path of this program. If the file was replaced since the start, the new file is used.
+fn own_program() -> std::io::Result<PathBuf> {
+    let program = std::env::current_exe()?;
+    match program.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
+        Some(path) if !program.exists() => Ok(OsString::from_vec(path.to_vec()).into()),
+        _ => Ok(program),
+    }
+}
+
+/// Call setsid(2), so that Ctrl-C and a hangup of the terminal do not reach this process.
+pub fn detach_from_terminal() -> ExitResult {
+    match rustix::process::setsid() {
+        // EPERM: this process already leads a process session.
+        Ok(_) | Err(rustix::io::Errno::PERM) => Ok(()),
+        Err(why) => Err(why).context(|| "cannot leave the terminal's session".into()),
+    }
+}
+
+/// The last lines of a log after byte `from`, indented for an error message. If the file has become shorter than
+/// `from`, the whole file counts.
+pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
+    let Ok(bytes) = fs::read(log) else { return String::new() };
+    let fresh = bytes.get(from as usize..).unwrap_or(&bytes);
+    let text = String::from_utf8_lossy(fresh);
+    let all: Vec<&str> = text.lines().collect();
+    all[all.len().saturating_sub(lines)..].iter().map(|line| format!("\n    {line}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_log_is_quoted() {
+        let tmp = tempfile::tempdir().unwrap();
+        let log = tmp.path().join("log");
+        fs::write(&log, "old\none\ntwo\nthree\n").unwrap();
+        assert_eq!(last_lines(&log, 4, 2), "\n    two\n    three");
+        assert_eq!(last_lines(&tmp.path().join("none"), 0, 2), "");
+    }
+}

@@ -1,0 +1,14 @@
+//! Starts, finds and ends the processes of nodes and mounts on this machine.
+//!
+//! These processes are detached from the terminal, and outlive the subcommand that has started them. So a later
+//! subcommand, such as `keelfs cluster stop`, must find them again. It searches `/proc` for their command lines.
+//!
+//! `detached` starts such a process, `service` recognizes it, and `daemon` signals it and waits for its end.
+
+mod daemon;
+mod detached;
+mod service;
+
+pub use daemon::{Daemon, end, reload_all};
+pub use detached::{Detached, detach_from_terminal, last_lines};
+pub use service::Service;
