@@ -1,0 +1,81 @@
+//! Checks, creates and changes the mount points of a cluster that `keelfs cluster` runs on this machine.
+
+use crate::machine::cluster::directory::ClusterDir;
+use crate::machine::cluster::status::is_foreign_mount;
+use crate::machine::console::{shell_word, warn};
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::guard::hidden_by_mount;
+use crate::machine::mount::points::{self, Found};
+use crate::net::NodeId;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Changes the mount points in cluster.toml to `wanted`. A node that is not in `wanted` gets no mount. This only saves
+/// the setting: [`bring_up`] mounts. Fails if a mount point that is to be given up is still mounted.
+///
+/// [`bring_up`]: super::bring_up
+pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> ExitResult {
+    for node in &cluster.config.nodes {
+        let Some(path) = &node.mount else { continue };
+        if wanted.get(&node.id) == Some(path) {
+            continue;
+        }
+        // `Found::Ours` is any keelfs mount, and a foreign one is that of another cluster or a user. Only a mount of
+        // this cluster must be stopped first.
+        if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
+            return Err(ExitError::failed(format!(
+                "{} is mounted: run `{}` first",
+                path.display(),
+                cluster.command("stop")
+            )));
+        }
+    }
+
+    // Check all new mount points before anything is saved, so that an error leaves the old settings.
+    for node in &cluster.config.nodes {
+        let Some(path) = wanted.get(&node.id) else { continue };
+        if node.mount.as_ref() == Some(path) {
+            continue;
+        }
+        check_mount_point(cluster, path)?;
+        prepare_mount(path)?;
+    }
+
+    for node in &mut cluster.config.nodes {
+        // After a mount has failed, its mount point stays inaccessible, so that programs do not write to the local disk
+        // (see `mount::guard`). Make the old mount point an ordinary directory again.
+        if let Some(path) = &node.mount {
+            points::reopen(path);
+        }
+        node.mount = wanted.get(&node.id).cloned();
+    }
+    cluster.save()
+}
+
+/// Fails if another cluster or a user has a keelfs mount at this path.
+pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
+    if is_foreign_mount(cluster, path) {
+        Err(ExitError::failed(format!(
+            "{} is a keelfs mount that this cluster has not made: run `keelfs umount {}` first, or choose another mount point \
+             for this cluster with --mount NODE=PATH",
+            path.display(),
+            shell_word(path)
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+/// Creates the mount point if it is missing, checks that it can be used, and warns of the files that the mount will
+/// hide.
+pub(super) fn prepare_mount(path: &Path) -> ExitResult {
+    if points::found(path) == Found::Nothing {
+        fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;
+    }
+    points::prepare(path)?;
+    if let Some(hidden) = hidden_by_mount(path) {
+        warn(&hidden);
+    }
+    Ok(())
+}
