@@ -1,0 +1,66 @@
+//! Asks a cluster for its members, and changes them. A *roster* is the membership as one node knows it.
+
+use super::connection::{LEADER_TIMEOUT, Remote};
+use crate::machine::error::ExitResult;
+use crate::net::{NodeAddress, NodeId};
+use crate::proxy::{Client as ClusterClient, Failure};
+use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Remote {
+    /// A client that contacts only the leader that this roster names.
+    pub(super) async fn leader_in(&self, roster: &Roster) -> Option<ClusterClient> {
+        let leader = roster.nodes.get(&roster.leader?)?;
+        let address: NodeAddress = leader.member.address.parse().ok()?;
+        self.only(address.looked_up().await.ok()?).ok()
+    }
+
+    /// The membership according to the leader; without one, according to the first node that responds.
+    pub async fn roster(&self) -> ExitResult<Roster> {
+        self.check_access().await?;
+        let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
+        let Some(leader) = self.leader_in(&roster).await else { return Ok(roster) };
+        let deadline = self.deadline().min(Instant::now() + LEADER_TIMEOUT);
+        Ok(leader.roster(deadline).await.unwrap_or(roster))
+    }
+
+    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same
+    /// time. The inner `Err` is the leader's refusal.
+    pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
+        loop {
+            let changed = self.client().change_members(change.clone(), self.deadline()).await;
+            let must_wait =
+                matches!(&changed, Ok(Err(why)) if MemberError::from(why.clone()) == MemberError::InProgress);
+            if !must_wait || Instant::now() + RETRY_INTERVAL >= self.deadline() {
+                return changed;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The members that are witnesses, according to the node that has sent this roster.
+    pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
+        // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
+        let is_of_leader = roster.failure_tolerance().is_some();
+        if is_of_leader
+            && let Some(leader) = self.leader_in(roster).await
+            && let Ok(witnesses) = leader.witnesses(Instant::now() + LEADER_TIMEOUT).await
+        {
+            return Ok(witnesses);
+        }
+        // Fetching the roster may have used up the time limit, so this request gets a minimum of time.
+        let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
+        self.client().witnesses(deadline).await.map_err(|_| self.no_response())
+    }
+
+    /// The members whose names resolve, according to the first node that responds.
+    pub async fn members(&self) -> ExitResult<BTreeMap<NodeId, SocketAddr>> {
+        self.check_access().await?;
+        let members = self.client().members(self.deadline()).await;
+        members.map_err(|_| self.no_response())
+    }
+}

@@ -1,0 +1,67 @@
+//! The requests of a [`Remote`] that go to the node at one given address, and to no other.
+
+use super::connection::Remote;
+use crate::fs::LogIndex;
+use crate::net::{NodeAddress, NodeId};
+use crate::proxy::NodeStatus;
+use crate::text::plain;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+/// How long a node may take to test whether it can reach an address.
+const REACH_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Remote {
+    /// The members according to the node at this address; none if it does not respond.
+    pub async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
+        match self.only(address) {
+            Ok(client) => client.members(deadline).await.unwrap_or_default(),
+            Err(_) => BTreeMap::new(),
+        }
+    }
+
+    /// The status of the node at this address. The node need not belong to the chosen cluster, only to the expected
+    /// one, if any.
+    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
+        self.initial_client.status_of(address, deadline).await.map_err(|why| plain(&why))
+    }
+
+    /// The clock of the node at this address, as the time since 1970.
+    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
+        self.initial_client.clock_of(address, deadline).await
+    }
+
+    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry
+    /// yet, or no longer has the hash.
+    pub async fn hash_at(
+        &self,
+        address: SocketAddr,
+        index: LogIndex,
+        deadline: Instant,
+    ) -> Result<Option<String>, String> {
+        let hash = self.only(address)?.hash_at(index, deadline).await.map_err(|why| plain(&why))?;
+        Ok(hash.map(|hash| format!("{hash:032x}")))
+    }
+
+    /// The first broken invariant in the node's state, if any.
+    pub async fn check_of(&self, address: SocketAddr, deadline: Instant) -> Result<Option<String>, String> {
+        self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
+    }
+
+    /// Tests whether the member at `member` can connect to `newcomer`, the address of a node that is about to join. The
+    /// caller must listen at `newcomer`, and send `token` on each connection, so that the member can tell the caller
+    /// from another program. `Some(Err(_))` says why the test has failed. `None`: the member cannot make this test.
+    pub async fn reaches(&self, member: SocketAddr, newcomer: &NodeAddress, token: Uuid) -> Option<Result<(), String>> {
+        let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
+        self.only(member).ok()?.reaches(newcomer, token, deadline).await
+    }
+
+    /// Start a scrub of the node, and return its number.
+    pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
+        // The caller may have used up the time limit, waiting for a node that is behind. So the limit begins anew.
+        let started = self.only(address)?.scrub(repair, Instant::now() + self.timeout).await;
+        started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
+    }
+}
