@@ -76,10 +76,10 @@ fn on_replaced_mounts() -> Option<Finding> {
 /// started before the mount existed.
 fn on_local_directories() -> Option<Finding> {
     let mounts_of_machine = workloads::mounts_of(std::process::id());
-    let keelfs_devices: BTreeSet<_> = mounts_of_machine.iter().map(|mount| mount.device).collect();
+    let mount_devices: BTreeSet<_> = mounts_of_machine.iter().map(|mount| mount.device).collect();
     // Whether the process's table of mounts shows the local directory that the keelfs mount with this device hides.
     let sees_directory_under = |pid: u32, device| workloads::table_of(pid).local_view(device).is_some();
-    let is_user = |pid: &u32| keelfs_devices.iter().any(|device| sees_directory_under(*pid, *device));
+    let is_user = |pid: &u32| mount_devices.iter().any(|device| sees_directory_under(*pid, *device));
     let users = list_of(Workload::all().iter().filter_map(Workload::main_process).filter(is_user))?;
     Some(Check::Mounts.bad(
         format!("the local directory under a mount is seen, in place of the mount, by {users}"),
