@@ -1,7 +1,11 @@
 //! Creates the context of a request that has arrived: who has sent it, and how long it may take.
 //!
-//! With the mount option `hard`, calls have no deadline, and so wait through an *outage*, during which the majority is
-//! lost.
+//! A call usually waits for the cluster until the mount's `timeout`. With the mount option `hard`, calls have no
+//! deadline, and so wait through an *outage*, during which the majority is lost.
+//!
+//! An arrival also tells the mount something about the kernel's cache. A reply takes effect there only when the thread
+//! that asked for it runs again, and the kernel reports neither when nor with what result. The mount must know both to
+//! keep the cache correct, and infers them from that thread's next request.
 
 use super::shared::Adapter;
 use crate::abi::wire;
@@ -31,15 +35,17 @@ impl Adapter {
         }
     }
 
-    /// The kernel does not report what has become of a reply. The mount infers that from the thread's next request.
+    /// Record what this request proves about the last reply to the same thread.
     fn settle_last_reply(&self, request: &Request) {
-        // If the last reply has shown a directory in a new parent, the kernel has tried to move the directory in its
-        // cache. The move has succeeded if this request is about that directory (`wire::node` is its FUSE node id).
+        // After another mount has renamed `a/d` to `b/d`, a reply shows `d` in `b`. The kernel then tries to move `d`
+        // in its cache, which may fail. If the last reply was of that kind, the move has succeeded if this request is
+        // about `d` (`wire::node` is the FUSE node id that the request is about).
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
 
         // If the last reply has let the kernel cache a name, the cache time began when the thread processed that reply.
         // A new request proves that this has happened. An asynchronous request, such as a read, proves nothing: the
         // thread may have sent it earlier, and have continued without waiting for it.
+        // `names` is `None` if this mount lets the kernel cache no names.
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
         {
@@ -47,8 +53,9 @@ impl Adapter {
         }
     }
 
-    /// How long a call of this thread waits for the cluster. With the option `hard`, there is no limit. The service
-    /// manager is an exception: it must remain able to start the node, and to shut down.
+    /// How long a call of this thread waits for the cluster. With the option `hard`, there is no limit, except for the
+    /// service manager, which must remain able to start the node, and to shut down. The manager has the ordinary
+    /// timeout, or [`MANAGER_TIMEOUT`] if an outage is already known.
     fn timeout(&self, tid: u32) -> Duration {
         // Only a mount with `hard` keeps track of outages.
         let Some(outage) = &self.mounted.outage else { return self.mounted.options.timeout };

@@ -22,7 +22,8 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
-        // The table shows only that write-behind is on, and not its time. So this is the default time.
+        // Write-behind is no flag, and a remount cannot turn it on. It is reported so that the caller can warn of such
+        // an attempt. The table shows only that it is on, and not its time, so the default time stands in.
         write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })
@@ -34,6 +35,7 @@ pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     if !mounted_at(&path).is_some_and(|entry| entry.is_ours()) {
         return Err(refused(&"keelfs is not mounted there"));
     }
+    // The last argument is for options of the file system itself. It is empty, because only the flags change.
     rustix::mount::mount_remount(&path, flags(options), c"").map_err(|errno| refused(&errno))
 }
 

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// How long an existing mount may take to respond.
 const PROBE_TIME: Duration = Duration::from_secs(5);
-/// Mounts can be stacked on one path. At most this many dead ones are removed from it.
+/// Mounts can be stacked on one path. At most this many dead ones are removed from it. If yet another one is left, the
+/// final check of [`clear`], that the path is a directory, fails on it.
 const DEAD_MOUNTS_MAX: usize = 16;
 
 /// The path as it is in the kernel's table: absolute, and without symbolic links. A dead mount fails every access, so

@@ -1,5 +1,9 @@
 //! Decides whether an open file uses the kernel's page cache, or bypasses it with *direct IO*.
 //!
+//! Direct IO is the rule: each `read` and `write` then reaches the mount. A read from cached pages is not atomic, as it
+//! may return some pages from before a write and others from after it. There are two exceptions: SQLite's `-shm` file
+//! on old kernels, and read-only opens with the mount option `pages`.
+//!
 //! The reply to an open gives the kernel a *handle*, the number by which later requests name the open file. The mount
 //! keeps a few flags in the highest bits of that number.
 
@@ -9,8 +13,8 @@ use crate::operations::contents::{READS_PAGES, SYNCS};
 use fuser::{FileHandle, FopenFlags};
 use keelfs_fs::Ino;
 
-/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). They use direct IO, because a read
-/// from cached pages is not atomic. The kernel may send their writes in parallel, because the cluster orders them.
+/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). The kernel may send their writes
+/// in parallel, because the cluster orders them.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 
 impl Mounted {
@@ -35,14 +39,16 @@ impl Mounted {
             return (FileHandle(handle), FILE_FLAGS);
         }
 
-        // With the option `pages`, the kernel keeps current pages across opens, and read-only handles read from them.
+        // With the option `pages`, read-only handles read from the page cache. The kernel drops a file's cached pages
+        // at each open, unless the reply has `FOPEN_KEEP_CACHE`. Let it keep them if no change has outdated them.
         let has_current_pages =
             self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
         let mut keep_cache = FopenFlags::empty();
         if has_current_pages == Some(true) {
-            // `files::overlay` keeps `write(2)` and stores through a mapping from undoing each other, but only for
-            // files that it knows to have pages. It learns of pages from the kernel's reads, and forgets them at the
-            // file's last close. Kept pages are not read again, so feign a read. It ends at once, so any offset does.
+            // The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but only for files
+            // that it knows to have cached pages. It learns that when the kernel reads a page, and forgets it at the
+            // file's last close. The kernel does not read the kept pages again, so report a read that has not happened.
+            // Dropping its guard ends that read at once, so the offset 0 has no meaning.
             drop(self.files.overlay().page_read_arrived(ino, 0));
             keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
         }

@@ -1,4 +1,9 @@
 //! Lists the running processes of the programs that have lost changes, so that somebody can restart them.
+//!
+//! With write-behind, the changes in the mount's queue are lost if its session ends. A [`Loss`] records when that
+//! happened, and its *writers*: the programs that had changes in the queue. A [*program*](crate::callers::program) is a
+//! whole login, service or container. The loss names each writer by its *SIDs*, the ids that setsid(2) assigns to its
+//! processes. So this file searches `/proc` for the processes with those SIDs.
 
 use super::records::Losses;
 use crate::callers::process::Process;
@@ -10,6 +15,7 @@ impl Losses {
     /// The running processes that stand for the programs with lost changes, as [`running_writers`] chooses them. A
     /// process may be listed several times. This reads `/proc`, and so may block.
     pub fn hit_processes(&self) -> Vec<Process> {
+        // An earlier mount at this path may have left a file, its *marker*, with further losses.
         self.import_earlier_markers();
         let losses: Vec<Loss> =
             self.record.lock().losses.iter().filter(|loss| !loss.have_writers_ended).cloned().collect();
@@ -43,6 +49,8 @@ fn running_writers(loss: &Loss) -> Vec<Process> {
     let mut writers = Vec::new();
     for member in members.filter(|member| !member.is_zombie) {
         let program = Program::of_thread(member.pid);
+        // SIDs are reused, so a matching SID is not enough. `may_have_hit` also requires that the program existed at
+        // the time of the loss.
         if let Some(first) = program.first_process()
             && loss.may_have_hit(&program)
         {

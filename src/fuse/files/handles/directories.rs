@@ -1,4 +1,9 @@
-//! What the mount keeps for directories: the names that the kernel has looked up, and the position of each listing.
+//! The two things that the mount keeps for directories:
+//!
+//! * The names that the kernel has looked up. The kernel does not forget a removed directory while it caches a name in
+//!   it. So the mount must ask the kernel to drop each of those names, and records them for that purpose.
+//! * A [`Cursor`] for each open directory. The kernel reads a listing in several requests, and the cursor says how far
+//!   the listing has got.
 
 use super::records::{Cursor, Handles, LookedUpNames};
 use keelfs_fs::Ino;
@@ -9,7 +14,8 @@ use std::collections::HashSet;
 const NAMES_MAX: usize = 10_000;
 
 impl Handles {
-    /// Record in [`LookedUpNames`] that the kernel looks up this name in this directory, unless a limit is reached.
+    /// Record that the kernel looks up this name in this directory. The name is left out if the directory already has
+    /// [`NAMES_MAX`] names, or if all directories together have `known_max`.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
         let LookedUpNames { by_directory, count } = &mut *self.names.lock();
         let names = by_directory.entry(directory).or_default();

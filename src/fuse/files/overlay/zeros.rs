@@ -1,12 +1,17 @@
 //! Recognizes the zeros with which the kernel has overwritten an append in a cached page.
 //!
+//! When a program has stored to a mapped page, the kernel later sends the whole page to the mount, as a *write-back*.
+//! Old bytes in that page could undo a `write(2)`. So the [overlay](super) *remembers* recent writes, and lays them
+//! over the page, unless a *page read* has filled the page with data that already included them. This file deals with a
+//! page that has got the written bytes, and then loses them again.
+//!
 //! The kernel zeroes the part of a page after the end of the file when it writes the page back, and when it learns a
 //! new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c, `fuse_change_attributes_i` in
 //! fs/fuse/inode.c). Its file size may be outdated at that moment. For example:
 //!
 //! 1. An append grows the file from 5 to 8 bytes. The kernel has not processed the reply yet, so its size is still 5.
-//! 2. A mapping reads the page, which gets all 8 bytes, and stores to it. The page no longer counts as older than the
-//!    append, because the page read has returned it.
+//! 2. A mapping reads the page, which gets all 8 bytes, and stores to it. The page read has included the append, so the
+//!    overlay would see no need to lay the append over this page.
 //! 3. The kernel zeroes the three bytes after its size of 5, and the write-back brings those zeros to the mount.
 //!
 //! The mount recognizes such a page: it ends in zeros, which begin where a remembered write extended the file. The
@@ -42,6 +47,8 @@ impl InodeWrites {
         // Look for a former end of the file near the start of the zeros. The start of the page does not count, because
         // a page that is wholly after the end of the file is dropped, not zeroed.
         let candidates = zeros_start.max(start + 1)..end.min(zeros_start + ZEROS_BEFORE_END_MAX);
+        // A write that reached to the end of the file may have been an append, so its offset may be a former end. If
+        // several fit, take the lowest, whose range includes those of the others.
         let former_ends = self.completed.iter().filter(|write| write.is_at_end).map(|write| write.offset);
         let former_end = former_ends.filter(|former_end| candidates.contains(former_end)).min()?;
         Some(former_end..end)

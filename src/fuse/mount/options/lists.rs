@@ -4,7 +4,7 @@
 //! libfuse is in one of three lists:
 //!
 //! * [`APPLIED`]: the option changes the mount.
-//! * [`IGNORED`]: the mount already behaves as the option asks.
+//! * [`IGNORED`]: the option needs no action, mostly because the mount already behaves as the option asks.
 //! * [`WITHOUT_EFFECT`]: the mount cannot do what the option asks, and logs that once.
 //!
 //! Any other option is probably misspelt, and is refused.
@@ -52,8 +52,8 @@ const APPLIED: [&str; 38] = [
     "nofail",
 ];
 
-/// Options that are ignored without a warning, because the mount already behaves as they ask. Each string is a list of
-/// names with spaces between them, and its comment says why they need no action.
+/// Options that are ignored without a warning. Each string is a list of names with spaces between them, and its comment
+/// says why they need no action.
 const IGNORED: &[&str] = &[
     // handled by mount(8) and at boot
     "defaults auto noauto fail user nouser users nousers owner noowner group nogroup remount silent loud helper \
@@ -70,7 +70,7 @@ const IGNORED: &[&str] = &[
     "nomand lock",
     // operations end when the program is killed
     "intr",
-    // these do not turn on devices and setuid bits: only `allow_dev` and `allow_suid` do
+    // devices and setuid bits stay off on purpose, unless `allow_dev` or `allow_suid` asks for them
     "dev suid",
     // from the kernel's table; mount(8) repeats them for a remount
     "fd rootmode user_id group_id subtype blksize seclabel",
@@ -145,6 +145,7 @@ pub(super) fn known() -> impl Iterator<Item = &'static str> {
     APPLIED.into_iter().chain(lists.flat_map(|list| list.split(' ')))
 }
 
+/// Whether this option is accepted silently. That includes the empty option, as between the commas of `ro,,hard`.
 pub(super) fn is_ignored(option: &str) -> bool {
     option.is_empty()
         || IGNORED.iter().any(|list| has(list, option))

@@ -40,7 +40,7 @@ pub struct MountOptions {
     /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
     /// [`Freshness::Confirmed`] asks a majority each time.
     pub freshness: Freshness,
-    /// How much memory the mount uses to keep answers, in bytes.
+    /// The size of the mount's cache of names, attributes and contents, in bytes.
     pub memory_bytes: u64,
     /// The kernel's page cache serves files that are open only for reading.
     pub pages: bool,
@@ -55,7 +55,7 @@ pub struct MountOptions {
     pub snapshots: SnapshotAccess,
     /// The largest write request, in bytes. The kernel splits larger writes.
     pub write_bytes_max: u32,
-    /// What to do if no node responds.
+    /// What to do if no node responds while the mount is being made.
     pub retry: Retry,
     /// Where the process serves metrics, and the file with the password for them.
     pub metrics: Option<SocketAddr>,
@@ -84,7 +84,7 @@ pub struct Retry {
     pub background: Option<bool>,
     /// `_netdev`: the mount is made at boot, when the cluster may not be running yet.
     pub at_boot: bool,
-    /// `nofail`: it is no error if the mount does not exist yet.
+    /// `nofail`: `mount` may report success while the retries still continue in the background.
     pub may_be_missing: bool,
 }
 

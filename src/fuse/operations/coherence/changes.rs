@@ -1,8 +1,13 @@
 //! Prepares the kernel for the replies from which it computes new attributes itself.
 //!
-//! After a write of 5 bytes at the offset 100, the kernel raises the size in its copy to at least 105. After an unlink,
-//! it subtracts one from the link count. Both are updates of the copy, which make the kernel discard other replies. So
-//! the inode's record must learn of them.
+//! The kernel keeps a [*copy*](super) of each inode's attributes, and updates it after some replies. After a write of 5
+//! bytes at the offset 100, it raises the size in the copy to at least 105. After an unlink, it subtracts one from the
+//! link count. Any update of the copy makes the kernel *discard* the attributes in the replies to requests that began
+//! earlier. The mount keeps a *record* of what the kernel may have of each inode, so that record must learn of both.
+//!
+//! The mount can also correct the kernel by a *notification*, a message without a request. A request that sends one
+//! holds the inode's *update lock*. A *protected* reply brings a value that no notification can bring, such as a new
+//! mode, and must not be discarded. So a write waits for protected replies before it causes an update.
 
 use crate::kernel_cache::inodes::ResizeGuard;
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -11,8 +16,9 @@ use keelfs_fs::{Attributes, FileKind, Ino};
 use std::time::Instant;
 
 impl Call {
-    /// Record that this request is a resize: a truncation or an allocation that may extend the file. Call this before
-    /// any wait, and keep the guard until the reply.
+    /// Record that this request is a *resize*: a truncation or an allocation that may extend the file. From the start
+    /// of a resize until its caller has processed the reply, the kernel discards all other replies about the inode. So
+    /// call this before any wait, and keep the guard until the reply.
     pub fn begin_resize(&self, ino: Ino) -> ResizeGuard {
         self.mounted.kernel.inodes().begin_resize(ino, self.tid)
     }
@@ -20,12 +26,14 @@ impl Call {
     /// Prepare the kernel for the reply to a write, an allocation or a copy. With that reply, the kernel itself raises
     /// its size of the file to at least `min_size`. `changed`: the new attributes, if the cluster has returned them.
     pub async fn prepare_change_reply(&self, ino: Ino, changed: Option<&Attributes>, min_size: u64) {
+        // There is no lock, and nothing to prepare, if the kernel does not know the inode.
         let Some(lock) = self.lock_after_protected(ino).await else { return };
         let update = self.inodes().and_then(ino, |inode| {
             if let Some(changed) = changed {
                 inode.note_attributes(changed);
             }
-            // Whether the kernel may go on caching the attributes depends on whether it now gets the right size.
+            // The kernel may cache the attributes while they are *steady*: the copy is certainly right, apart from the
+            // times. Whether that holds after this reply depends on whether `min_size` is the file's real size.
             inode.adjust_steadiness_to_write(min_size);
             // If the file grows, the cached page at its former end must be dropped: it has zeros after that end, where
             // other mounts may have appended data. Decide that while the record still has the former size.
@@ -63,6 +71,7 @@ impl Call {
     ) -> Result<T, E> {
         let is_last_name = seen.kind == FileKind::Directory || seen.nlink == 1;
         if is_last_name {
+            // The kernel will forget the inode by itself once it is unused. Until then, the cluster must keep it.
             self.handles().note_removal(seen.ino);
             return change.await;
         }

@@ -1,5 +1,13 @@
 //! Two operations on the kernel's page cache: a read of pages that reaches the end of the file, and a forced
 //! write-back.
+//!
+//! The kernel keeps a [*copy*](super) of each inode's attributes. It *discards* the attributes in a reply if anything
+//! has updated the copy since the request began. A read of pages can be such an update: if its reply is *short*, with
+//! fewer bytes than requested, the kernel lowers the size in the copy to where the reply ends.
+//!
+//! A *write-back* brings the mount what programs have stored through mappings. The mount forces one by a
+//! *notification*, a message without a request, that tells the kernel to drop the file's pages. Only the holder of the
+//! inode's *update lock* sends such notifications.
 
 use super::update::PAGE_READS_TIME;
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -21,9 +29,12 @@ impl Call {
     /// to where the reply ends. `head`: the version and the size of the file when it was read.
     pub async fn prepare_short_read_reply(&self, ino: Ino, offset: u64, head: &Head) -> SizeAtRead {
         // Suppose that the file has shrunk to 100 bytes, and this read begins at 8192. Its reply is empty, so the
-        // kernel lowers its size to 8192. That is an update of the copy, so the kernel would then discard the
-        // unprocessed replies that have the real end at 100. So let such replies go first, with one wait for each kind:
-        // replies with attributes that are already sent, protected replies, and replies to reads of earlier pages.
+        // kernel lowers its size to 8192, and would then discard the unprocessed replies that have the real end at 100.
+        // So let such replies go first, with one wait for each kind:
+        //
+        // 1. Replies with attributes that are already sent. Their threads process them within `PROCESS_TIME`.
+        // 2. *Protected* replies, which bring a value that no notification can bring, such as a new mode.
+        // 3. Replies to reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
@@ -31,6 +42,7 @@ impl Call {
         }
         let end = offset.max(head.size);
         let is_current = self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller()));
+        // `None`: the mount has no record of the inode, and so knows of no growth.
         if is_current.unwrap_or(true) { SizeAtRead::Current } else { SizeAtRead::Outgrown }
     }
 
@@ -48,8 +60,8 @@ impl Call {
         self.send_update(ino, update, lock).await;
 
         // Older kernels write back from temporary copies of pages, so the notification does not wait for write-backs
-        // that had already begun. The overlay queues the writes and write-backs of a file. Enter that queue as a write
-        // without a range, which waits for all earlier write-backs.
+        // that had already begun. The mount's *overlay* has a queue for each file, in which a write waits for the
+        // earlier write-backs that it overlaps. So enter that queue as a write without a range, which overlaps all.
         let pending = self.mounted.files.overlay().write_arrived(ino, None);
         pending.wait_in_queue().await;
     }

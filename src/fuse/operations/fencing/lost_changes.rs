@@ -1,7 +1,13 @@
 //! The checks and records for programs that have [lost changes](crate::fencing::losses).
 //!
-//! With write-behind, a `write` returns while its change is still queued. If the session ends then, the change is lost,
-//! and the program's later changes must fail. The proxy checks most of them. This file has the remaining cases.
+//! With write-behind, a `write` returns while its change is still queued. If the session ends then, or the mount is
+//! killed, the change is lost. The program must not build on that change, so it is *fenced*: its later changes fail.
+//! The proxy of a mount with write-behind checks that for each change. This file has three remaining cases:
+//!
+//! * This mount has no write-behind, but replaces a mount that had. That mount has left a
+//!   [file](crate::fencing::queue_marker) that names the programs with lost changes.
+//! * The caller is a thread of the kernel, and so belongs to no program.
+//! * The changes had reached the cluster, but were deleted together with an open file that had no name.
 
 use super::failure::FENCED;
 use crate::files::alias::is_alias;
@@ -10,13 +16,14 @@ use fuser::Errno;
 use keelfs_fs::{Harm, Ino, SessionId};
 use keelfs_proxy::{Failure, Programs};
 
-/// The session that is recorded for a file that was opened while the mount had none.
+/// The mount records its session at each open of a file. This value is recorded if the mount had no session then.
 const NO_SESSION: SessionId = SessionId(0);
 
 impl Call {
     /// Fails if an earlier mount at this path used write-behind, and has lost changes of the caller. If this mount uses
     /// write-behind too, nothing is checked here, because its proxy checks the losses of both mounts.
     pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
+        // There is no record of losses if neither this mount nor an earlier one has used write-behind.
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         if self.mounted.writes_behind() {
             return Ok(());
@@ -43,6 +50,7 @@ impl Call {
             return;
         }
         let Some(opening) = self.mounted.fencing.open_files().opening(ino, handle) else { return };
+        // The file counts as lost only if it was opened in a session, and that session has ended since.
         if opening.session != NO_SESSION && opening.session != self.proxy().live_session() {
             self.note_harm(Harm::LostChanges);
         }

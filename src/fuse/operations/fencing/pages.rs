@@ -1,8 +1,9 @@
 //! Refuses to write back mapped memory that may contain stores of a process that has lost a lock.
 //!
-//! The *pages* of a file are its mapped memory. The kernel writes them back some time after a store, without naming a
-//! process. So the mount records the *mappers* of each file: the processes that may store in its pages. The pages are
-//! fenced in two cases:
+//! A process that has lost a lock must change nothing, because another machine may hold the lock by now. But a store to
+//! mapped memory, the *pages* of a file, does not reach the mount. The kernel writes the pages back some time later,
+//! without naming a process. So the mount records the *mappers* of each file: the processes that may store in its
+//! pages. The pages are *fenced*, which means that their write-back fails, in two cases:
 //!
 //! * A mapper relies on a lock that was lost with the mount's session.
 //! * A mapper runs under `keelfs lock`, which has lost its lock. That process, the mapper's *guard*, has a session of
@@ -45,10 +46,12 @@ impl From<Failure> for PagesError {
 
 impl Call {
     /// Record the new mappers of this file, with their ancestors from `/proc`. The kernel does not report `mmap`, so
-    /// this is called when pages of the file are used. A process counts as a mapper if it has opened the file for
-    /// reading and writing. So does `reader`, if there is one: the thread that now reads pages through such a handle.
+    /// this is called when pages of the file are used. For each handle that is open for reading and writing, two count
+    /// as mappers: the process that has opened the handle, and `reader`, if that thread now reads pages through it.
     pub(in crate::operations) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
+            // A `Lineage` is a process with its ancestors. The mapper may have ended since its request, and then gets
+            // an empty one, which relies on no lock.
             let add = move |mounted: &Mounted| {
                 mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };
@@ -85,7 +88,9 @@ impl Call {
     pub(in crate::operations) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
         let open_files = self.mounted.fencing.open_files();
         let lost = self.mounted.fencing.lost_holders(session);
-        // Mark the files that these holders have mapped, and then see whether this file is marked.
+        // `lost` has the holders on this mount whose locks belong to an earlier session. Mark the open files that these
+        // holders have mapped, and then see whether this file is marked. A mark also remains from a holder that has
+        // since unlocked, because its stores may still be in the pages.
         for holder in &lost {
             open_files.fence_pages(holder);
         }

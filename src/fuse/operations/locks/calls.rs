@@ -1,7 +1,10 @@
 //! The three things that a program can ask about a lock: to test it, to take it, and to unlock it.
 //!
-//! The cluster decides each of them, unless the file needs a [claim](super::claims). The mount then keeps the locks of
-//! its own programs on that file.
+//! The cluster decides each of them, except on the index files of SQLite and LMDB, which only one mount at a time may
+//! use. On such a file, the mount holds a [*claim*](super::claims) in the cluster: one lock that excludes all other
+//! mounts. The mount then keeps the locks of its own programs on that file itself.
+//!
+//! In both cases, the mount's [*lock table*](crate::locks), `mounted.locks`, records who holds locks on this mount.
 
 use super::request::LockRequest;
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
@@ -24,13 +27,15 @@ impl Call {
         range: LockRange,
         mode: LockMode,
     ) -> Result<Option<LockHolder>, Errno> {
-        // Locks of files that were closed on this mount do not count.
+        // A close releases its locks in the background. Wait for that, so that they are not reported as conflicts.
         let released = tokio::time::timeout_at(self.deadline.into(), self.mounted.locks.wait_for_releases(ino)).await;
         released.map_err(|_| Errno::ETIMEDOUT)?;
         let session = self.proxy().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
-        // On a file that needs a claim, the conflict is with another mount, or else with a program of this mount.
+        // On a file that needs a claim, there is a conflict with another mount if the cluster would refuse the claim
+        // (`CLAIMANT`, `CLAIMED` and `CLAIM_MODE` are its owner, range and mode). Otherwise there may be one with a
+        // program of this mount.
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
             let wanted = LockHolder { session, owner, range, mode, pid: 0 };
             let on_this_mount = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
@@ -46,6 +51,8 @@ impl Call {
     pub async fn lock(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
+            // LMDB's index is recognized by its name together with a lock on its first byte. The box keeps this rare
+            // case from enlarging the future of every lock request.
             _ if request.range == LMDB_RANGE && self.mounted.locks.indexes().has_name_of_lmdb(request.ino) => {
                 Box::pin(self.acquire_for_lmdb(request, signal)).await
             }
@@ -54,7 +61,8 @@ impl Call {
     }
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
-        // The lock table numbers its grants. Locks that are granted while this unlock is in flight must stay recorded.
+        // A lock that is granted while this unlock is in flight must stay in the lock table. The table numbers its
+        // grants, so take the latest number now. `unlocked` below leaves later grants alone.
         let last_grant = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
             // If the session has ended, its locks have ended too, so the unlock has nothing left to do.
@@ -69,6 +77,8 @@ impl Call {
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, last_grant);
         self.mounted.release_unused_claim(request.ino);
+        // The mount records which processes rely on each lock, to *fence* them (refuse their changes) if the lock is
+        // lost. The records of the released locks can go now.
         self.mounted.fencing.remove_former_holders(request.ino);
         Ok(())
     }

@@ -30,10 +30,13 @@ impl Mounted {
         let mounted = self.clone();
         self.runtime.spawn(async move {
             for owner in owners {
+                // On a database's index file, the mount keeps the locks itself (`super::claims`). End those first.
                 mounted.locks.release_claimed(ino, owner);
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);
             }
+            // The mount records which processes rely on each lock, to refuse their changes if the lock is lost. The
+            // records of the released locks can go now.
             mounted.fencing.remove_former_holders(ino);
         })
     }
@@ -43,6 +46,7 @@ impl Mounted {
     pub(super) async fn submit_until_done(&self, command: Command) -> Option<Reply> {
         loop {
             let deadline = Instant::now() + ATTEMPT_TIME;
+            // The mount sends the command for itself, so there are no credentials of a caller. The body is empty.
             match self.proxy.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
                 Ok(reply) => return Some(reply),
                 Err(Failure::Refused(_) | Failure::Stopped(_)) => return None,

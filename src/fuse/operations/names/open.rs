@@ -1,7 +1,8 @@
 //! Opens files, and creates the files that `open(2)` asks for.
 //!
-//! An open writes no entry to the log. The mount only counts it, so that it can tell the cluster whether it still uses
-//! an inode that has lost its last name.
+//! An open writes no entry to the log, so the cluster does not know who has a file open. When an inode loses its last
+//! name, it becomes an *orphan*, and the cluster deletes it once each mount has reported that it does not use it. For
+//! that report, the mount *counts* the opens of each inode.
 
 use super::entry::Entry;
 use crate::abi::errno::{CallKind, of_failure};
@@ -19,6 +20,7 @@ pub struct Opened {
     pub attributes: Attributes,
     /// The flags of `open(2)`.
     pub flags: i32,
+    /// Keeps the open counted. If it is dropped before the reply has made a handle of it, the count is undone.
     pub open: OpenGuard,
     /// The thread that has opened it.
     pub tid: u32,
@@ -39,6 +41,7 @@ impl Call {
     /// used the old ones, so the mount checks them again.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let opened = self.open(ino, flags).await?;
+        // Recording the attributes reveals whether the permissions have changed. Only then are they checked again.
         self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));
         self.check_new_permissions(ino, wanted_by_open(flags)).await?;
         Ok(opened)
@@ -55,6 +58,7 @@ impl Call {
             0 => self.attributes(ino).await?,
             _ => {
                 let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
+                // The open has no handle yet, so the truncation names none.
                 self.change_attributes(ino, None, changes).await?
             }
         };
@@ -85,6 +89,8 @@ impl Call {
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, CallKind::Change))?;
                 let made: Attributes = typed(reply)?;
+                // The index files of databases are locked in a special way, and are recognized by their names. A lock
+                // request has no name, so record the name now.
                 self.note_name_for_locks(made.ino, &location);
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
@@ -108,6 +114,7 @@ impl Call {
         }
         self.note_name_for_locks(found.ino, location);
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
+        // This call has created no name, so it needs no `new_entry`, which also updates the record of cached names.
         Ok(Created { entry: self.entry(attributes).await?, flags, open })
     }
 

@@ -1,7 +1,10 @@
 //! The attributes that the kernel gets for `.snapshots`, and for the inodes in it.
 //!
-//! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits or capabilities
-//! here, and devices are hidden.
+//! The mount makes up a directory [`.snapshots`](super) in each *live* directory, which is one outside of snapshots.
+//! The kernel knows `.snapshots` and all inodes in it by made-up inode numbers, called *aliases*.
+//!
+//! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits here, and devices
+//! are hidden. For the same reason, [`super::queries`] hides file capabilities.
 
 use crate::files::alias::{Alias, is_alias};
 use crate::mount::options::SnapshotAccess;
@@ -10,6 +13,7 @@ use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino, Query};
 
 impl Call {
+    /// The attributes of an inode as the cluster has them, with none of the changes below. `ino` is not an alias.
     pub(super) async fn cluster_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
         typed(self.query_proxy(Query::Attributes { ino }).await?)
     }
@@ -20,9 +24,11 @@ impl Call {
         let access = self.mounted.options.snapshots;
         let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
         // Add the rights to list and to search to the live directory's mode. Then keep only the bits of those who may
-        // enter: everybody, or the owner `uid`.
+        // enter: everybody, or the owner `uid`. The write bits stay, because a program may create a name in
+        // `.snapshots`, which then becomes a real directory (`super::real`).
         let mode = (live.mode | 0o555) & allowed_bits;
         let uid = if access == SnapshotAccess::Root { 0 } else { live.uid };
+        // Programs such as `find` take a directory's link count of 1 to mean an unknown number of subdirectories.
         Attributes { ino: Alias::of_snapshots_directory(live.ino).number(), uid, mode, nlink: 1, ..live }
     }
 }

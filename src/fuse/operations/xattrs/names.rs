@@ -1,4 +1,10 @@
-//! The kinds of names of extended attributes: virtual, stored, and those of ACLs.
+//! Tells apart the three kinds of names of extended attributes:
+//!
+//! * *Virtual* names, `user.keelfs.*`, are not stored. Reading one computes its value, and setting one usually becomes
+//!   a command. Each has an *alias* without `user.`, such as `keelfs.ttl`. Other file systems refuse the alias, so a
+//!   script notices if its path is not on keelfs.
+//! * *Stored* names are the other ones in `user.*`, `trusted.*` and `security.*`. The cluster keeps their values.
+//! * The two names of ACLs are `system.posix_acl_access` and `system.posix_acl_default`.
 
 use bytes::Bytes;
 use keelfs_fs::AclKind;
@@ -11,8 +17,8 @@ pub const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
 /// deletes each listed attribute of its destination that its source lacks.
 pub const NIGHTLY_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
-/// The `security.*` attributes that the kernel checks by rules of their own. It may change them on behalf of a caller
-/// without privileges, so the mount demands no administrator for them.
+/// The names after `security.` that the kernel checks by rules of their own. The kernel may change these attributes on
+/// behalf of a caller without privileges, so they are exempt from [`needs_administrator`].
 const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];
 
 /// Whether attributes of this name are supported. Callers must handle the two names of ACLs before they ask.
@@ -27,7 +33,8 @@ pub fn lists_acl(names: &[u8]) -> bool {
     names.split(|&byte| byte == 0).any(|name| AclKind::named(name).is_some())
 }
 
-/// Whether this is a name in `security.*` for which neither the kernel nor the security module Smack has its own rules.
+/// Whether only an administrator may set or remove this attribute. That holds for all of `security.*`, except for the
+/// names for which the kernel or the security module Smack has its own rules.
 pub fn needs_administrator(name: &[u8]) -> bool {
     let Some(name) = name.strip_prefix(b"security.") else { return false };
     !KERNEL_NAMES.contains(&name) && !name.starts_with(b"SMACK64")

@@ -1,4 +1,11 @@
-//! Chooses the kind of plan for an event, and plans a rescan.
+//! Chooses the system calls with which the mount makes inotify report an *event*, a change by another mount.
+//!
+//! The kernel notifies watchers only of local system calls. So a helper process repeats the change, by a
+//! [*plan*](super) of such calls, while the mount *shows* that process the names as they were before the change. If a
+//! name is shown differently than it is now, the kernel drops the *present* inode, which has the name now, from its
+//! cache. Where that would harm programs, the plan only sets times, which tells the watchers to *look again*.
+//!
+//! A *rescan* tells all watchers in a subtree to look again, for example after events were missed.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
@@ -7,9 +14,11 @@ use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Query, path_below};
 use keelfs_proxy::Failure;
 
 impl Planner<'_> {
-    /// The steps that raise an event. `is_late`: programs have had time to open the event's names since the change.
-    /// `is_last_try`: earlier plans for the event have failed, so the kernel is shown only placeholders to unlink or
-    /// move.
+    /// The steps that raise an event.
+    ///
+    /// * `is_late`: the change is so old that programs have had time to open the present inodes at the event's names.
+    /// * `is_last_try`: earlier plans for the event have failed. So the calls unlink or move no inodes of the tree, but
+    ///   only made-up ones, *placeholders*.
     pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
         // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
@@ -27,9 +36,11 @@ impl Planner<'_> {
         let source = match &event.kind {
             EventKind::Create | EventKind::Remove => None,
             EventKind::Rename { from } => Some(self.resolve(from).await?),
+            // All other events change no name, but only the inode.
             _ => return self.change_inode(event, target).await,
         };
 
+        // A name is *in use* if the kernel has its present inode in the cache, so that programs may be using it.
         let names: Vec<&EventName> = source.iter().chain([&target]).collect();
         let in_use: Vec<&EventName> = names.iter().copied().filter(|name| self.is_in_use(name)).collect();
         if in_use.iter().any(|name| self.would_harm(name, is_late)) {
@@ -47,7 +58,9 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    /// Whether programs would notice if the kernel dropped the present inode at this name.
+    /// Whether programs would notice if the kernel dropped the present inode at this name. A file system that is
+    /// mounted there would be unmounted, and a file that is open there would appear as deleted in `/proc`. An open file
+    /// counts only for a late event, because programs have then had time to open it since the change.
     fn would_harm(&self, name: &EventName, is_late: bool) -> bool {
         let is_open_file = |present: Attributes| {
             present.kind != FileKind::Directory && self.mounted.files.handles().is_open(present.ino)
@@ -59,6 +72,7 @@ impl Planner<'_> {
     /// below the path `subtree`, which begins at the root of the mount.
     pub async fn rescan(&self, ino: Ino, subtree: &[u8]) -> Result<Option<ReplayStep>, Failure> {
         let Some(path) = self.path_of(ino).await? else { return Ok(None) };
+        // `path` always begins with a dot, as in `./d/a`, whereas `subtree` has the form `/d`.
         let without_dot = &path[1..];
         if path_below(without_dot, subtree).is_none() {
             return Ok(None);
@@ -71,6 +85,7 @@ impl Planner<'_> {
 /// The steps that replace a change of `names` if replaying it would harm programs. They only tell watchers to look
 /// again: the watchers of the directories of the names, and of the present inodes at the names that are `in_use`.
 fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep> {
+    // A name has a `detour` if its directory has no path in the mount any more. Such a directory is left out.
     let reachable = names.iter().filter(|name| name.detour.is_none());
     let directories = reachable.map(|name| Syscall::Touch(name.at.directory.clone()));
     let files = in_use.iter().filter_map(|name| Some(look_again(name.at.path(), name.present?.kind)));
