@@ -1,7 +1,11 @@
 //! Runs the work of a request in a task, and replies with its result.
 //!
-//! Most handlers call [`Adapter::run`]. The other public methods are its variants, for the requests that need another
-//! check, limit or deadline.
+//! An *event loop* is a thread that reads requests from the kernel, and calls a handler for each. A handler must not
+//! wait for the cluster, so it passes its work to [`Adapter::run`]. The other public methods are variants of `run`, for
+//! the requests that need another check, limit or deadline.
+//!
+//! With the mount option `notify`, some requests come from the [*replay process*](crate::replay). That child of the
+//! mount repeats the changes of other mounts, only to raise inotify events. Its requests must never become commands.
 
 use super::admission::{LISTING_BYTES, NO_DATA};
 use super::shared::Adapter;
@@ -72,8 +76,8 @@ impl Adapter {
         let mounted = self.mounted.clone();
         let begun = Begun::new(request, call.arrived);
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
-        // If the reply lets the kernel cache a name, the mount's record of that name can expire only after the reply
-        // was sent. Dropping this guard records the sending, even after a panic.
+        // The reply may let the kernel cache a name. The mount keeps a record of each such name, which must not expire
+        // while the reply is still unsent. Dropping the guard `sending` marks the reply as sent, even after a panic.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
         // `waits_for` tells the proxy for which caller the work runs. The work is boxed, because each future that wraps
         // it would otherwise hold a copy.
@@ -163,9 +167,10 @@ impl Adapter {
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
-            // After a signal, the work normally ends by itself, and is abandoned only if the caller was killed. The
-            // mount cannot see that for a caller in another pid namespace, and abandons the work of such a caller when
-            // the timeout has passed since the signal. Without a signal, the timeout has no effect.
+            // When the caller gets a signal, the kernel interrupts the request, which sets `signal`. The work then
+            // normally cancels the wait, and ends by itself. `until_signal` abandons the work only if the signal has
+            // killed the caller. For a caller in another pid namespace, the mount cannot see that, and so abandons the
+            // work when the timeout has passed since the signal. Without a signal, the timeout has no effect.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

@@ -1,8 +1,11 @@
 //! Decides for how long the kernel may cache the attributes in a reply.
 //!
-//! The kernel may silently discard the attributes in a reply, and keep older ones. The notification that ends the
-//! caching even causes that, for all replies in flight. So the kernel may cache only attributes that it certainly has
-//! already, so that a discarded reply loses nothing. That is certain in two cases:
+//! The kernel keeps a copy of each inode's attributes. It silently discards the attributes in a reply if anything has
+//! updated that copy since the request began. Even the notification with which the mount ends the caching counts as an
+//! update. For example, a reply has the new mode 600, but is discarded: the copy keeps 644, which must not be cached.
+//!
+//! So the kernel may cache only attributes that it certainly has already, so that a discarded reply loses nothing. That
+//! is certain in two cases, which the mount's [record of the inode](crate::kernel_cache::inode) recognizes:
 //!
 //! * The attributes are *settled*: the kernel has had all of them for a while.
 //! * They are *steady*: the kernel has the newest mode, owner, link count and size, though perhaps older times.
@@ -24,19 +27,21 @@ impl Mounted {
         let Reported { attributes, caller } = reported;
         let ino = attributes.ino;
 
-        // Attributes are neither settled nor steady for a directory that the kernel may still have to move to its new
-        // parent, or that it knows by several numbers (see `directory_nodes`).
+        // After another mount has moved a directory, the kernel may still have to move it in its own cache, or may know
+        // it by several numbers (see `directory_nodes`). The attributes of such a directory are never cached. Every
+        // other inode "has one stable node".
         let mut kernel_has_them = false;
         if self.kernel.directory_nodes().has_one_stable_node(ino) {
             // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before
-            // it asks for the attributes, but not before a lookup. So a lookup cannot make the attributes settle.
+            // it asks for the attributes, but not before a lookup. So `settle`, which records this reply, does not
+            // newly mark the attributes as settled in a lookup. It returns whether they are settled.
             let drops_acls = !matches!(query, Query::Lookup { .. });
             let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
             kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
         }
 
-        // An *alias* is the kernel's number for an inode in a snapshot, or for a directory `.snapshots`. Only the
-        // latter can change.
+        // An *alias* is the kernel's number for an inode in a snapshot, or for a directory `.snapshots`. The attributes
+        // in a snapshot never change, but those of `.snapshots` can.
         if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }

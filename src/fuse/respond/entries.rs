@@ -34,12 +34,16 @@ impl Respond for EntryReply {
             // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
             attr.ino = INodeNo::ROOT;
         } else if attributes.kind == FileKind::Directory {
-            // If another mount has moved the directory, and the kernel cannot follow, it gets a second number.
+            // The kernel allows a directory only one name. So when it finds a directory that another mount has moved,
+            // it must move the directory in its cache too, which can fail. In that case the mount gives the directory a
+            // second number, which the kernel takes for a new directory.
             attr.ino = mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller);
         }
 
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
+        // The reply has two cache times: `name_time` for the name, and `time` for the attributes. `query` is the query
+        // that has returned the attributes. They may be cached only while its answer stays valid in the proxy's cache.
         match query {
             Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
             // An entry without a query has attributes that the kernel may not cache.
@@ -58,6 +62,8 @@ impl Respond for LookupReply {
         match outcome {
             Ok(Some(entry)) => entry_reply.respond(Ok(entry), mounted),
             Ok(None) => {
+                // An error has no cache time. So the reply is a success with the inode number 0, meaning "no such
+                // name".
                 let name_time = mounted.kernel.name_time();
                 entry_reply.reply.entry_with_ttls(&Duration::ZERO, &name_time, &NO_INODE, GENERATION);
             }

@@ -1,4 +1,9 @@
 //! Finds the program of a calling thread in `/proc`, and remembers it for the thread's next changes.
+//!
+//! With write-behind, a change returns while it is still in the mount's queue. If the queue is lost, the mount
+//! [refuses the programs](super) that had changes in it. A request names only its thread, so the mount must look up the
+//! thread's [*program*](crate::callers::program): a whole login, service or container. A program is identified by the
+//! *SIDs* of its processes, the ids that setsid(2) assigns.
 
 use super::records::{CallerKey, KnownProgram, Losses};
 use crate::callers::program::Program;
@@ -8,15 +13,17 @@ use std::time::{Duration, Instant};
 
 /// Reading a thread's program from `/proc` takes longer than queueing a change. So the result is reused for this time.
 const FRESH_TIME: Duration = Duration::from_secs(1);
-/// How long a thread's program stays in memory. `has_lost` reads the program before a change. `note_queued` needs it
-/// again when the change enters the queue, perhaps long after [`FRESH_TIME`], and cannot wait for `/proc`.
+/// How long a thread's program stays in memory. Each change needs the program twice: for the check whether the program
+/// has lost changes, and again when the change enters the queue. The second use may come long after [`FRESH_TIME`], and
+/// cannot wait for `/proc`.
 const KEPT_TIME: Duration = Duration::from_secs(30);
 /// The time limit for reading `/proc`. A read blocks while the process concerned is in `execve`, and that `execve` may
 /// wait for the very request that reads. Only the limit ends such a deadlock.
 pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
 
 impl Losses {
-    /// The program of this thread, if it is remembered. It may be under both kinds of key; the newer reading counts.
+    /// The program of this thread, if it is remembered: for all threads with its SID, or for this thread alone. If both
+    /// records exist, the newer one counts.
     pub(super) fn known_program(&self, thread: u32) -> Option<KnownProgram> {
         let sid = proc::sid_of(thread);
         let programs = self.programs.lock();

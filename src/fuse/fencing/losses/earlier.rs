@@ -1,8 +1,12 @@
 //! Takes over the losses of the *earlier mounts* at this mount's path.
 //!
-//! A mount that is killed cannot say what it has lost. So each mount keeps its writers and losses in a small local
-//! file, its [marker](crate::fencing::queue_marker), and reads the markers of the earlier mounts. An earlier mount may
-//! even still run and send its queue, after a lazy unmount.
+//! With write-behind, a change returns while it is still in the mount's queue. The programs with queued changes are the
+//! *writers*. If the queue never reaches the cluster, that is a *loss*, and its writers [must get errors](super), also
+//! from the next mount at the same path.
+//!
+//! A mount that is killed cannot say what it has lost. So each mount keeps its *record* of writers and losses in a
+//! small local file, its [marker](crate::fencing::queue_marker), and reads the markers of the earlier mounts. An
+//! earlier mount may even still run and send its queue, after a lazy unmount.
 
 use super::records::Losses;
 use crate::fencing::loss_record::Writers;
@@ -16,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a waiting sync checks whether an earlier mount has sent its queue.
+/// How often [`Losses::await_earlier`] checks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
 impl Losses {
@@ -58,6 +62,7 @@ impl Losses {
             // the text is then its final one.
             let is_running = marker.is_locked();
             let mut record = self.record.lock();
+            // `inherit` copies the marker's losses to the record, and returns the marker's present writers.
             let writers = marker.read().map(|text| record.inherit(&text)).unwrap_or_default();
             if is_running {
                 still_queued.push(writers);
@@ -73,12 +78,14 @@ impl Losses {
         still_queued
     }
 
-    /// Wait until no earlier mount has changes of this thread's program in its queue.
+    /// Wait until no earlier mount has changes of this thread's program in its queue. A sync on this mount waits here,
+    /// because it must not report success while those changes can still be lost.
     pub(super) async fn await_earlier(&self, thread: u32) {
         if self.earlier.lock().is_empty() {
             return;
         }
         let program = self.program_of(thread).await;
+        // Writers are recorded by SID, the id that setsid(2) assigns. A program with helper processes has several SIDs.
         let includes_program = |writers: &Writers| program.sids().any(|sid| writers.includes(sid));
         loop {
             let still_queued = self.import_earlier_markers();

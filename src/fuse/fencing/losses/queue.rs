@@ -1,8 +1,12 @@
 //! Keeps track of the *writers*, the programs with changes in the queue of write-behind.
 //!
-//! A program becomes a writer with its first queued change, and stays one until its last change is durable. If the
-//! queue is lost, the writers of that moment are recorded with the loss. The mount's marker gets each of these updates,
-//! so that the next mount knows the writers if this one is killed.
+//! With write-behind, a change returns while it is still in the mount's queue. If the session ends before the cluster
+//! has the change, that is a *loss*, and the [program must get errors](super) from then on. A *program* is a whole
+//! login, service or container. It is identified by the *SIDs* of its processes, the ids that setsid(2) assigns.
+//!
+//! A program becomes a writer with its first queued change, and stays one until its last change is durable. The mount's
+//! *record* has the present writers, and each loss with the writers of that moment. Every update of the record is
+//! copied to a local file, the *marker*, so that the next mount at this path knows the writers if this one is killed.
 
 use super::records::{Losses, QueuedWriter, QueuedWriters};
 use crate::callers::process::Ticks;
@@ -14,9 +18,10 @@ use keelfs_proxy::Programs;
 /// The proxy reports here what happens to its queue, and asks before each change whether the caller has lost changes.
 impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
-        // `has_lost` has read the program before the change. If it is not remembered, the writer is unidentified.
+        // Before the change, `has_lost` below has read the thread's program from `/proc`. If the result is not in
+        // memory, the writer gets the default program, which means "unidentified".
         let program = self.known_program(thread).map(|known| known.program).unwrap_or_default();
-        // The first of a program's SIDs is the caller's own.
+        // A program has several SIDs if it has started helpers, as through `sudo`. The first SID is the caller's own.
         let sid = program.sids().next();
         let mut queued = self.queued.lock();
         queued.changes += 1;
@@ -67,7 +72,7 @@ impl Programs for Losses {
         }
     }
 
-    /// Whether the thread's program is a writer of any loss: the first rule of the [table](super).
+    /// Whether the thread's program may have had changes in a queue that was lost. All its changes and syncs then fail.
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool> {
         Box::pin(self.refuses(thread, Loss::may_have_hit))
     }

@@ -1,4 +1,11 @@
-//! What a mount records about its writers, its losses and its callers.
+//! What a mount records in order to refuse the programs that have lost changes.
+//!
+//! With write-behind, a change returns while it is still in the mount's queue. The programs with queued changes are the
+//! *writers*. If the queue never reaches the cluster, that is a *loss*, and its writers [must get errors](super).
+//!
+//! A [*program*](crate::callers::program) is a whole login, service or container. It is identified by the *SIDs* of its
+//! processes, the ids that setsid(2) assigns. The mount finds the program of a *caller*, the thread that has made a
+//! request, in `/proc`. That is slow, so the mount remembers the result.
 
 use crate::callers::program::Program;
 use crate::fencing::loss_record::LossRecord;
@@ -20,6 +27,7 @@ pub(super) struct CallerKey {
     pub(super) thread: Option<u32>,
 }
 
+/// A caller's program, and when it was read from `/proc`.
 #[derive(Clone)]
 pub(super) struct KnownProgram {
     pub(super) program: Arc<Program>,
@@ -28,9 +36,11 @@ pub(super) struct KnownProgram {
 
 /// Records who has queued changes and who has lost some, and decides whose changes and syncs fail.
 pub struct Losses {
+    /// The losses so far, and the present writers.
     pub(super) record: Mutex<LossRecord>,
+    /// A local file with a copy of `record`. The next mount at this path reads it, in case this mount was killed.
     pub(super) marker: QueueMarker,
-    /// The markers of the earlier mounts that were still running at the last check.
+    /// The markers of earlier mounts at this path that were still running at the last check, as after a lazy unmount.
     pub(super) earlier: Mutex<Vec<ForeignMarker>>,
     /// The programs of recent callers.
     pub(super) programs: Mutex<Expiring<CallerKey, KnownProgram>>,

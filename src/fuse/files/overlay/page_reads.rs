@@ -1,5 +1,12 @@
-//! A *page read*, with which the kernel fills its page cache, from its arrival to its end. The pages then contain the
-//! writes up to the version that was read, so those writes are no longer laid over them.
+//! Learns from the kernel's reads which writes its cached pages contain.
+//!
+//! A `write(2)` bypasses the kernel's page cache, so a cached page may lack the written bytes. If the kernel writes
+//! that page back, the old bytes would undo the write. So the mount remembers completed writes, and
+//! [copies their bytes into such a page](super).
+//!
+//! That must stop once the page contains the write, or the copy would undo a program's later stores to the page. A
+//! *page read* is a request with which the kernel fills its page cache. If it returns version 42 of the file, the pages
+//! that it fills contain all writes up to version 42.
 
 use super::ranges::cut;
 use super::records::InodeWrites;
@@ -17,7 +24,8 @@ impl Overlay {
         PageRead { overlay: self.clone(), ino, offset }
     }
 
-    /// Wait until no read into the kernel's page cache is in flight that begins before this offset.
+    /// Wait until no page read of the file is in flight that begins below the offset `before`. This lets the mount send
+    /// a reply or a notification that must not overtake those reads.
     pub async fn page_reads_ended(&self, ino: Ino, before: u64) {
         loop {
             let ended = self.ended.notified();
@@ -38,8 +46,8 @@ pub struct PageRead {
 }
 
 impl PageRead {
-    /// The kernel has asked for `length` bytes, and gets `bytes` from this version of the file. If these are fewer, the
-    /// file ends there. The pages now contain all writes up to this version.
+    /// Record that the kernel has asked for `length` bytes, and gets `bytes` from this version of the file. If `bytes`
+    /// is shorter than `length`, the file ends there.
     pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
         let page_bytes = self.overlay.page_bytes;
         // The kernel caches only pages that were read completely. The range ends after `length`, not after `bytes`,
@@ -51,7 +59,10 @@ impl PageRead {
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version <= version) {
+            // These pages no longer lack the write, so remove them from its `unread` ranges.
             cut(&mut write.unread, &pages);
+            // The write is still kept to repair bytes that the kernel zeroes by mistake (see `zeros`). But if the read
+            // has returned other bytes than were written, a later change has replaced them, and they must not return.
             write.cut_if_replaced(&pages, self.offset, bytes);
         }
         state.forget_replaced(self.ino);

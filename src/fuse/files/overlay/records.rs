@@ -1,7 +1,11 @@
-//! The overlay's records of each inode, and when a remembered write is forgotten.
+//! The records that keep cached pages from undoing a `write(2)`, and when these records are forgotten.
+//!
+//! A `write(2)` bypasses the kernel's page cache, so a cached page may lack the written bytes. If a program changes
+//! that page through a mapping, the kernel sends the whole page in a *write-back*, which would restore the old bytes.
+//! So the mount *remembers* each completed write, to [lay it over such a page](super).
 //!
 //! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
-//! the file since it was opened here, which is rare.
+//! the file since it was opened on this mount, which is rare.
 
 use super::completed::Completed;
 use super::ranges::intersection;
@@ -12,8 +16,9 @@ use std::time::{Duration, Instant};
 
 /// Limit of the remembered writes of one mount, as the sum of their [`Completed::bytes`].
 pub(super) const REMEMBERED_BYTES_MAX: usize = 16 << 20;
-/// How long a write is remembered after its reply. The kernel drops the outdated pages as soon as it processes the
-/// reply, but that may be delayed. While a page of the file is being read, the write is remembered longer.
+/// How long a write is remembered after its reply. The kernel drops the pages that the write has outdated as soon as it
+/// processes the reply, but that may be delayed. While a page of the file is being read, the write is remembered
+/// longer.
 pub(super) const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -22,7 +27,7 @@ pub(super) struct OverlayState {
     /// The order in which the remembered writes of all inodes expire, oldest first. If a write is forgotten early, as
     /// at a close, its item stays here, and expires without effect.
     pub(super) remembered: VecDeque<Remembered>,
-    /// The memory of all remembered writes.
+    /// The memory that all remembered writes use.
     pub(super) bytes: usize,
     /// The id of the next write. Ids rise in the order of arrival.
     pub(super) next: u64,
@@ -42,7 +47,7 @@ pub(super) struct Remembered {
 pub(super) struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
     pub(super) has_pages: bool,
-    /// The offsets of the reads into pages that are in flight.
+    /// The offsets of the *page reads* in flight: the requests with which the kernel fills its page cache.
     pub(super) page_reads: Vec<u64>,
     /// The writes and write-backs in flight, in the order of arrival.
     pub(super) in_flight: Vec<InFlight>,
@@ -105,7 +110,11 @@ impl OverlayState {
         self.remove_idle(ino);
     }
 
-    /// Forget the writes that no write-back can need any more, because no part of them is unread or current.
+    /// Forget the writes that no write-back can need any more. A write-back needs two kinds of parts of a write:
+    ///
+    /// * `unread` parts, which no page read has returned yet, so that a cached page may still have older bytes.
+    /// * `current` parts, which the file still has. They repair a page in which [the kernel has zeroed](super::zeros)
+    ///   bytes, because it took them to be beyond the end of the file.
     pub(super) fn forget_replaced(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
         let is_replaced = |write: &mut Completed| write.unread.is_empty() && write.current.is_empty();

@@ -1,7 +1,12 @@
-//! A write or write-back from its arrival to its end.
+//! Keeps a write-back from undoing a write.
 //!
-//! Each first waits for the earlier requests of the other kind that overlap it. A write is then sent, and is remembered
-//! when it has completed. Before a write-back is sent, it gets the bytes of remembered writes that its pages lack.
+//! A *write* is a `write(2)`, which bypasses the kernel's page cache. In a *write-back*, the kernel sends whole pages
+//! that a program has changed through a mapping. Such a page may be older than a write: it was cached, then a write
+//! changed byte 100 of the file, and now the write-back brings the old byte 100. The [parent](super) has the details.
+//!
+//! So a write and a write-back that overlap are sent to the cluster one after the other, in the order of arrival. The
+//! mount *remembers* the bytes of a completed write for a while, and copies them into written-back pages that lack
+//! them.
 
 use super::completed::Completed;
 use super::records::{InFlight, Remembered, WriteKind};
@@ -55,7 +60,7 @@ impl PendingWrite {
         }
     }
 
-    /// Whether no earlier request blocks this one.
+    /// Whether every earlier request that this one must wait for has ended.
     fn is_first(&self) -> bool {
         let state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get(&self.ino) else { return true };
@@ -73,6 +78,8 @@ impl PendingWrite {
         }
 
         let range = offset..offset.saturating_add(pages.len() as u64);
+        // The kernel zeroes the part of a page that lies after the end of the file. If its file size was outdated, it
+        // has thereby erased the bytes of an append. `zeroed` has the ranges in which that may have happened.
         let zeroed = inode.zeroed(offset, &pages, self.overlay.page_bytes);
         let mut parts = inode.completed.iter().flat_map(|write| write.newer_parts(&range, &zeroed)).peekable();
         if parts.peek().is_none() {
@@ -81,6 +88,7 @@ impl PendingWrite {
 
         let mut pages = BytesMut::from(pages);
         for (at, bytes) in parts {
+            // `newer_parts` returns only parts within `range`, which begins at `offset`.
             let from = (at - offset) as usize;
             pages[from..from + bytes.len()].copy_from_slice(bytes);
         }
@@ -98,7 +106,10 @@ impl PendingWrite {
         }
 
         let range = offset..offset.saturating_add(data.len() as u64);
+        // A write that reaches the end of the file may have been an append, whose bytes the kernel may zero.
         let is_at_end = range.end == size;
+        // At first, the whole write is `unread`, as the kernel has read none of it into its pages. The whole write is
+        // also `current`, as no later change is known to have replaced any of it in the file.
         let unread = Vec::from([range.clone()]);
         let current = Vec::from([range]);
         let write = Completed { id: self.id, version, offset, data, is_at_end, unread, current };

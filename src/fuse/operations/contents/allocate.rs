@@ -1,4 +1,8 @@
 //! `fallocate(2)`: extends a file, punches a hole into it, or zeroes a range.
+//!
+//! The call becomes the command `Allocate`, which reserves no space: a later write may still fail with `ENOSPC`. The
+//! kernel applies the call to its own copy of the file's size and to its cached pages, so the mount must also update
+//! its records of both.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate;
@@ -16,17 +20,24 @@ impl Call {
         // The size that the file has at least afterwards. With `FALLOC_FL_KEEP_SIZE`, the call guarantees none.
         let min_size = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let may_extend = min_size > 0;
-        // During an allocation that extends the file, the kernel discards all other replies about the inode. While the
-        // guard `_resize` exists, the mount therefore brings the kernel a larger size by a notification.
+        // While an allocation may extend the file, the kernel discards all other replies about the inode, such as one
+        // with a size to which another mount has extended the file. The guard `_resize` records that period, in which
+        // the mount tells the kernel a larger size by a notification instead.
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
         let command = Command::Allocate { ino, mode, offset, length };
         let allocated: Attributes = typed(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
+            // The mount remembers recent writes, to copy them into pages that the kernel writes back. Forget the writes
+            // in this range, or their bytes could return.
             self.mounted.files.overlay().cleared(ino, offset..offset.saturating_add(length), allocated.version);
+            // After the reply, the kernel zeroes this range of its cached pages, even if it has read newer data into
+            // them meanwhile. So the pages must count as outdated.
             self.inodes().with(ino, |inode| inode.note_hole(self.tid));
         }
+        // With the reply, the kernel raises its size of the file to `min_size`. Bring its cache up to date for that,
+        // and then sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
         self.prepare_change_reply(ino, Some(&allocated), min_size).await;
         self.sync_for(ino, handle).await
     }

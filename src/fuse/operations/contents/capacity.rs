@@ -16,10 +16,11 @@ impl Call {
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, CallKind::Query);
-        // In `.snapshots`, report the quotas of the directory that contains `.snapshots`.
+        // `.snapshots` and the inodes in it have made-up numbers, their *aliases*. For these, report the quotas of the
+        // directory whose `.snapshots` was `entered`.
         let ino = self.handles().alias(ino).map_or(ino, |alias| alias.entered);
         let space = match self.usage(ask::space(ino)).await {
-            // Nodes of earlier releases have no quotas.
+            // Nodes of earlier releases have no quotas. Ask only for the usage, and report no limit of bytes or files.
             Err(Failure::Refused(Refusal::Unsupported)) => {
                 self.usage(ask::usage()).await.map(|usage| Space { usage, bytes: None, files: None })
             }
@@ -30,8 +31,9 @@ impl Call {
         Ok((capacity, space))
     }
 
-    /// Run a query for `statfs`. Without a majority, the connected node answers from its own state, which may be stale.
-    /// So `df` still works on a cluster that has failed.
+    /// Run either of the two queries that report the usage. If no answer that is certainly current arrives within
+    /// [`STATFS_TIME`], `peek` lets the connected node answer from its own state, which may be stale. So `df` still
+    /// works on a cluster that has failed.
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
         ask::typed(match self.proxy().query(query.clone(), soon).await {

@@ -1,4 +1,8 @@
 //! Copies a range of a file within the cluster, so that the bytes usually need not pass through the mount.
+//!
+//! The command `CopyRange` lets the target share the source's extents, so no data is stored twice. But the caller must
+//! wait for the cluster. A mount with write-behind can queue a write and return at once, so it copies a small file by a
+//! read and a write instead.
 
 use super::position::Position;
 use crate::abi::errno::{CallKind, of_failure};
@@ -35,15 +39,19 @@ impl Call {
             }
             None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
         };
-        // The kernel raises its size to the end of the copied bytes, if there are any.
+        // With the reply, the kernel raises its size of the target to the end of the copied bytes, if there are any.
+        // Bring its cache up to date for that. `None`: the reply to `CopyRange` has no attributes to pass on.
         let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.prepare_change_reply(to.ino, None, min_size).await;
+        // This syncs only if the target was opened with `O_SYNC` or `O_DSYNC`.
         self.sync_for(to.ino, to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
-    /// With write-behind, a copy from a small file without holes into another file is faster as a write, because a
-    /// write can be queued. Returns the bytes to write in that case.
+    /// The bytes to write, if a queued write can replace the copy. `None`: the cluster must copy the range.
+    ///
+    /// The mount must write behind, and the source must be another file than the target. The source must also fit into
+    /// the body of one command, and have no holes, which a write would fill with zeros.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
         if !self.mounted.writes_behind() || from.ino == to.ino {
             return Ok(None);

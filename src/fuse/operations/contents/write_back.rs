@@ -3,6 +3,10 @@
 //! For example, a program stores a byte in a mapped page, and exits. The kernel sends the page later, when no program
 //! may be left to get an error. So the mount sends the page again after a passing failure, and logs a final one.
 //!
+//! A page may be older than a `write(2)` to the same range, and must not undo that write. So the
+//! [*overlay*](crate::files::overlay) queues each write-back behind the earlier writes that overlap it, and supplies
+//! the written bytes that the pages lack.
+//!
 //! Invariant: a write-back does not extend the file, except in a race on nodes of earlier releases.
 
 use super::position::Position;
@@ -17,20 +21,23 @@ use keelfs_proxy::Failure;
 use keelfs_proxy::ask;
 use std::time::{Duration, Instant};
 
-/// How long one try to write pages back may take. Each try is a separate command. Retrying a single command for longer
-/// would not help: once a node has left a command unanswered, the proxy reports its outcome as unknown, even if a node
-/// later says that it does not know the command.
+/// How long one try to write pages back may take. Within a try, the proxy resends one command. Once a node has left
+/// that command unanswered, the proxy reports its outcome as unknown, even if a node later says that it does not know
+/// the command. So a longer try would not help, and the next try sends a new command instead.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Call {
-    /// Write back `data`, which has had its turn in the overlay's queue as `pending`.
+    /// Write back `data`. `pending` is this request's place in the overlay's queue, where its wait must have ended.
     pub(super) async fn write_back(&self, at: Position, data: Bytes, pending: &PendingWrite) -> Result<(), Errno> {
         let Position { ino, offset } = at;
-        // Watchers get an event when a changed file is closed. For other writes, `change` records the change.
+        // Mark the file as changed, so that its close is reported to those who watch the file. Other writes are marked
+        // by `Call::change`, through which a write-back does not pass.
         self.handles().note_written(ino);
         let pages = pending.with_newer_writes(offset, data);
+        // `await_pages` awaits the write-back, but gives it up during an outage if the file is the shared index of an
+        // SQLite or LMDB database whose users are all exiting. The next user builds that index anew.
         let written = self.await_pages(ino, Box::pin(self.overwrite_with_retries(at, pages))).await;
         if let Err(errno) = written {
             self.report_failed_write_back(ino, errno);
@@ -42,6 +49,8 @@ impl Call {
     /// [fenced](crate::operations::fencing) because their program has lost a lock. The kernel sends pages with any
     /// handle of the file, so the handle does not matter.
     async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
+        // Each try checks whether a process that may have mapped the file has lost a lock, so first record those
+        // processes. `None`: no thread is reading pages in this request, so there is no reader to add to them.
         self.identify_mappers(at.ino, None).await;
         // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
         // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.
@@ -86,6 +95,7 @@ impl Call {
     /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
     /// never learns of the error.
     fn report_failed_write_back(&self, ino: Ino, errno: Errno) {
+        // The kernel's cached pages now have bytes that the file may lack.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
         self.mounted.fencing.open_files().note_failed_write_back(ino);
         let why = std::io::Error::from_raw_os_error(errno.code()).to_string();

@@ -1,5 +1,9 @@
-//! Finds out from `/proc` whether a process relies on a lost lock. Reading `/proc` can block, so it runs on another
-//! thread, and has a deadline.
+//! Finds out from `/proc` whether a process relies on a lost lock.
+//!
+//! A lock is *lost* when the mount's session ends. The lock's *holder*, the processes that rely on it, keeps running,
+//! and the mount must [refuse its changes](super). A request names only its thread. The thread's process and that
+//! process's ancestors, its [`Lineage`], come from `/proc`, and so do its open files. Reading `/proc` can block, so it
+//! runs on another thread, and has a deadline.
 
 use crate::callers::lineage::Lineage;
 use crate::fencing::holders::LocalHolder;
@@ -22,9 +26,13 @@ impl Call {
 }
 
 impl Mounted {
-    /// The file of a lost lock on which this process relies: it is among the `lost` holders, or has inherited the lock
-    /// from one of them. `live`: the current session. Blocks while it reads `/proc`.
+    /// If this process relies on a lost lock, returns the locked file. The process relies on the lock if it belongs to
+    /// one of the `lost` holders, or has inherited the lock from one through `fork`. Blocks while it reads `/proc`.
+    ///
+    /// `live` is the mount's current session. A process that has locked the file anew in that session does not count as
+    /// having inherited the lost lock.
     pub(super) fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
+        // The refresher serves here only to search the process's descriptors for the locked file.
         let has_inherited = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
         let found = lost.iter().find(|holder| holder.includes(process) || has_inherited(holder));
         found.map(|holder| holder.ino)

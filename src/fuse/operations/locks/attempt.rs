@@ -1,7 +1,14 @@
-//! One attempt to get a lock, from its command until the lock table has its outcome.
+//! One attempt to get a lock, from its command until its outcome is recorded.
+//!
+//! A close must release a file's locks, so the mount records each request and its outcome in its
+//! [*lock table*](crate::locks). A lock belongs to an *owner*: a process for `fcntl`, or an open file for `flock`.
 //!
 //! A caller may be killed while its command is in flight or queued, and the cluster may still grant the lock. The
 //! request is then *abandoned*: the mount cancels it in the background, and releases the lock that it may have got.
+//!
+//! Usually the cluster keeps the locks. The exception is the shared index of an SQLite or LMDB database, which only one
+//! mount at a time can use. The mount takes one lock on that file in the cluster, its [*claim*](super::claims), and
+//! applies the lock commands of its programs itself, *under* that claim.
 
 use super::request::{AttemptOutcome, LockRequest};
 use crate::locks::Requester;
@@ -32,6 +39,8 @@ impl Attempt {
         let task = Box::pin(async move {
             if request.is_claimed {
                 mounted.claim(request.ino, requester.session, deadline).await?;
+                // The claim ends with the session, and the cluster will not see this command. So check that the session
+                // is still alive.
                 mounted.proxy.confirm_session(requester.session, deadline).await?;
                 return mounted.under_claim(requester.session, &request.command());
             }
@@ -98,6 +107,8 @@ impl Drop for Attempt {
 impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
     async fn undo(&self, request: LockRequest, requester: Requester) {
+        // A cancel also ends the waits of the owner's other threads for this range. Those threads compare the count of
+        // cancels before and after their wait, so that they do not mistake its end for a grant.
         self.locks.count_cancel();
         let submit = async |command| {
             if request.is_claimed {

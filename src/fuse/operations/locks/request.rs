@@ -1,4 +1,11 @@
 //! A lock request, the outcomes of an attempt to fulfil it, and the durations that several steps share.
+//!
+//! A request may take several *attempts*, each with one command `Lock`. If the lock is taken and the caller wants to
+//! wait, the cluster *queues* the request until it can grant the lock.
+//!
+//! The shared index of an SQLite or LMDB database is an exception. The mount takes one lock on such a file that
+//! excludes all other mounts, its [*claim*](super::claims), and then grants and queues the locks of its programs
+//! itself.
 
 use keelfs_fs::{Command, Ino, LockMode, LockOwner, LockRange};
 use std::time::Duration;
@@ -14,7 +21,9 @@ pub(super) const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug)]
 pub struct LockRequest {
     pub ino: Ino,
+    /// The mount's number for the open file through which the request is made.
     pub handle: u64,
+    /// Whose lock it is, as the kernel says: that of a process for a classic `fcntl` lock, else that of an open file.
     pub owner: LockOwner,
     pub range: LockRange,
     pub mode: LockMode,

@@ -1,7 +1,11 @@
-//! Updates the grants when this mount changes names.
+//! Updates the mount's record of the kernel's cached names when this mount changes names.
 //!
-//! The kernel applies most such changes to its cached names itself. For example, after `mv a b` it caches `b` for the
-//! time that `a` had left. So the grant of `a` must end, and `b` needs one.
+//! The reply to a lookup may let the kernel cache the name for 40 ms. That time begins only when the thread that has
+//! asked runs again, and *processes* the reply. The mount cannot make the kernel drop a name early. So it records each
+//! such permission as a [*grant*](super), to know which names the kernel may be using.
+//!
+//! The kernel applies most changes of this mount to its cached names itself. For example, after `mv a b` it caches `b`
+//! for the time that `a` had left. So the grant of `a` must end, and `b` needs one.
 
 use super::checks::lookup_query;
 use crate::kernel_cache::names::{CachedNames, GrantId};
@@ -11,7 +15,7 @@ use keelfs_fs::{Ino, Location};
 /// A name that a change of this mount has created, removed or renamed.
 pub struct ChangedName<'a> {
     pub at: &'a Location,
-    /// The name to which the kernel moves it.
+    /// For a rename, the new name, to which the kernel moves its cached name `at`.
     pub moves_to: Option<&'a Location>,
 }
 
@@ -34,13 +38,15 @@ impl Call {
     /// moves its cached name, if the change is a rename.
     async fn move_and_end_grants(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
-        // A late reply to an earlier lookup would let the kernel cache the name for another 40 ms after this change. So
-        // wait until those replies are processed.
+        // The reply to an earlier lookup of the name may still be unprocessed. If its thread ran only after this
+        // change, the kernel would cache the outdated name for another 40 ms. So wait until those replies are
+        // processed.
         names.wait_until_processed(ids.clone()).await;
 
-        // The kernel gives the remaining cache time of a renamed name to the new name, which therefore needs a grant.
-        // The mount cannot prevent that caching, but can delay the reply to the rename. So unless the new name passes
-        // `may_cache`, wait until its cache time has run out.
+        // The kernel gives the remaining cache time of a renamed name to the new name, so the grant is copied to the
+        // new name. But not every name may be cached: `may_cache` makes the same checks as for a lookup. The mount
+        // cannot prevent the caching here. So if the checks fail, it delays the reply to the rename until the time has
+        // run out.
         for (id, to) in grants {
             let Some(to) = to else { continue };
             let Some(moved) = names.grants().copy(id, to) else { continue };
@@ -54,7 +60,8 @@ impl Call {
         }
 
         // If another mount has moved a name's parent, the kernel may know that parent under several FUSE node ids, and
-        // cache the name under each. It updates the name under only one id, so such a grant stays until it expires.
+        // cache the name under each. The kernel applies this change under only one id, and keeps the other copies. So
+        // end only the grants whose parent has one id. The others stay until they expire.
         ids.retain(|id| self.has_one_node(id.parent));
         names.end_with_reply(ids, self.caller());
     }

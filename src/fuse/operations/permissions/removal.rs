@@ -26,7 +26,8 @@ impl Call {
             return Ok(());
         }
 
-        // First use the state of the connected node as it is, which may be stale.
+        // First `peek` at the state of the connected node, which needs no majority but may be stale. That is enough to
+        // permit the removal, because the kernel has already checked the directory. It is not enough to refuse it.
         let peeked = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
         let peeked = peeked.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
         if !is_restricted(&peeked, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
@@ -39,14 +40,15 @@ impl Call {
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
     }
 
-    /// Check that the caller could take the steps of a transaction in this directory with `rename(2)` and `unlink(2)`.
-    /// A transaction arrives as an extended attribute, so the kernel has checked only that the caller may write.
+    /// Check that the caller may run a *transaction*, which changes several names of this directory in one command. The
+    /// caller must have the rights to take the same steps with `rename(2)` and `unlink(2)`. A transaction arrives as an
+    /// extended attribute, so the kernel has checked only that the caller may write.
     pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
         let directory = self.ask_for_change(ask::attributes(ino)).await?;
         if directory.kind != FileKind::Directory {
             return Err(Errno::ENOTDIR);
         }
-        // In a sticky directory, only the owner of the directory may run a transaction.
+        // In a sticky directory, only the owner of the directory may run a transaction, or a caller with `CAP_FOWNER`.
         if directory.mode & libc::S_ISVTX != 0 {
             self.check_owner_strictly(&directory)?;
         }
@@ -58,6 +60,9 @@ impl Call {
                 Err(Errno::ENOENT) => continue,
                 found => found?,
             };
+            // A caller that has passed above only by its capability needs it for each file too. In a user namespace,
+            // the capability covers only the files whose ids are mapped there. If the caller is root, and `/proc` does
+            // not show its thread, it is assumed to have all capabilities.
             let is_forbidden = is_restricted(&directory, &file, self.credentials.uid)
                 && !rights::may_override_sticky(self.tid, self.credentials, &file)
                 && !rights::is_unknown_root(self.tid, self.credentials);

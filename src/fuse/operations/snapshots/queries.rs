@@ -1,5 +1,11 @@
-//! Answers the queries about an alias. Most are redirected to the cluster's inode. The mount makes up the answers about
-//! `.snapshots` itself.
+//! Answers the queries about `.snapshots`, and about the inodes in it.
+//!
+//! The kernel knows these inodes by made-up numbers, their [*aliases*](crate::files::alias). For example, the alias of
+//! `docs/.snapshots/monday/report` has two parts: `ino` is the cluster's number for `report` in the snapshot `monday`,
+//! and `entered` is `docs`, a *live* directory: one outside of snapshots. A query is redirected to `ino`, and the inode
+//! numbers in its answer are turned into aliases again.
+//!
+//! The cluster has no directory `.snapshots`, so the mount makes up the answers about it. Its `ino` equals `entered`.
 
 use super::attributes::for_kernel;
 use crate::files::alias::Alias;
@@ -15,11 +21,13 @@ impl Call {
         // Redirect the query to the cluster's inode.
         match query.about(alias.ino) {
             query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
-            // The parent of a snapshot's top directory is `.snapshots`.
+            // `docs/.snapshots/monday` is `docs` itself in that snapshot, so its number in the live tree is `entered`.
+            // The cluster would answer with the parent of `docs`, but by this path the parent is `.snapshots`.
             Query::Parent { ino } if ino.live() == alias.entered => {
                 Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }
-            // Hide the capabilities, both their value and their name in the list.
+            // A program in a snapshot may have security flaws that were fixed since, and so must get no privileges.
+            // Hide the attribute with its file capabilities, both the value and the name in the list.
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
                 let names: Bytes = typed(self.query_proxy(query).await?)?;
@@ -57,7 +65,8 @@ impl Call {
         })
     }
 
-    /// As [`Call::cached`], with the numbers that the kernel knows.
+    /// The answer from the proxy's cache, if it has one. Unlike [`Call::cached`], this accepts a query about an alias,
+    /// and then answers with aliases.
     pub fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
         let answer = self.cached(&query.about(alias.ino))?;
@@ -73,6 +82,8 @@ impl Call {
         self.handles().alias(ino).map_or(ino, |alias| alias.ino)
     }
 
+    /// The snapshots that contain this live directory, oldest first. A snapshot counts only if the directory was at or
+    /// below the mount's root when the snapshot was taken.
     pub(super) async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
         match self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await {
             // Nodes of earlier releases lack this query.

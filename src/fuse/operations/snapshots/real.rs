@@ -1,6 +1,12 @@
 //! Replaces the made-up `.snapshots` by a real directory, when a program changes it.
 //!
-//! A program may still have the made-up directory open afterwards. Its requests then go to the real one.
+//! Each directory seems to contain a directory `.snapshots`, which the cluster does not have: the mount
+//! [makes it up](super). The kernel knows it, and the read-only inodes in it, by made-up numbers, their *aliases*. The
+//! inodes outside of snapshots are *live*. For `.snapshots` itself, `alias.ino` is the live directory that contains it.
+//!
+//! A program may want the name for itself. For example, `rsync` copies a tree that has a directory `.snapshots`, finds
+//! that the target seems to have one already, and creates a file in it. The mount then first creates a real directory
+//! of that name. The program may still have the made-up directory open, so requests about it go to the real one.
 
 use crate::callers::rights::{EXECUTE, WRITE};
 use crate::files::alias::{Alias, SNAPSHOTS};
@@ -10,9 +16,8 @@ use fuser::{Errno, INodeNo};
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, Name, NewNode, Query};
 
 impl Call {
-    /// The live inode that a request changes, or in which it creates a name. If that is `.snapshots` itself, a real
-    /// directory is created in its place: `rsync` and `git` mistake the made-up `.snapshots` for a directory that they
-    /// wanted to create, and go on to change it.
+    /// The live inode that a request changes, or in which it creates a name. If the request names the made-up
+    /// `.snapshots`, as those of `rsync` and `git` may, a real directory is first created in its place.
     pub async fn ino_to_change(&self, number: INodeNo) -> Result<Ino, Errno> {
         if let Some(alias) = self.handles().alias(self.ino(number))
             && alias.is_snapshots_directory()
@@ -68,6 +73,7 @@ impl Call {
         // removes that bit. (If the parent has a default ACL, that ACL applies instead of the umask.)
         let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 };
         let real: Attributes = match self.submit(make).await {
+            // The name already exists in the cluster, as after an earlier request through the same alias.
             Err(Errno::EEXIST) => return Ok(()),
             made => typed(made?)?,
         };

@@ -1,5 +1,9 @@
-//! Sets and removes extended attributes: parses the value, checks the caller's rights, and submits the command. Swaps
-//! and transactions need [further steps](super::swap).
+//! Sets and removes extended attributes: parses the value, checks the caller's rights, and submits the command.
+//!
+//! Most attributes are simply stored. But the names `user.keelfs.*` are [*virtual*](super): setting one asks for an
+//! action. For example, `user.keelfs.ttl` becomes the command `SetExpiry`. `user.keelfs.cas` becomes `Replace`, a
+//! *swap* of the file's content if the file has the expected version. Swaps, and *transactions*, which change several
+//! names at once, need [further steps](super::swap). Each virtual name also has a short form, its *alias* `keelfs.*`.
 
 use super::names::{VIRTUAL_PREFIX, needs_administrator};
 use crate::abi::errno::of_refusal;
@@ -131,13 +135,16 @@ impl Call {
     /// The checks before an attribute is set or removed that the kernel does not make reliably, or cannot make.
     async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         let name = name.as_bytes();
+        // This mount option forbids changes of the virtual attributes only.
         if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
             return Err(Errno::EPERM);
         }
         if needs_administrator(name) {
             return self.check_security_change();
         }
-        // The kernel applies its restrictions for `user.*` only to the full name, and not to the alias.
+        // Everybody may write to a symbolic link, and to a sticky directory such as `/tmp`, so the kernel restricts the
+        // names `user.*` there. It does not know that `keelfs.ttl` means `user.keelfs.ttl`, so the mount checks an
+        // alias.
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }

@@ -1,4 +1,8 @@
-//! The state of the task that follows the cluster's events.
+//! The state of the task that lets inotify report the changes of other mounts.
+//!
+//! The kernel raises inotify events only for local system calls. So the task fetches the cluster's *events*, each of
+//! which describes a change. For each event, it makes a *plan* of system calls that repeat, or *replay*, the change on
+//! this mount. A child, the [replay process](crate::replay), makes those calls, which change nothing in the cluster.
 
 use crate::mounted::Mounted;
 use crate::replay::plan::Planner;
@@ -22,14 +26,18 @@ pub struct Follower {
     pub(super) top: Bytes,
     /// The last entry whose events were fetched. `None`: unknown, so the next request only asks for the newest entry.
     pub(super) through: Option<LogIndex>,
-    /// Events were missed, so a rescan is due.
+    /// Events were missed, so a *rescan* is due: all watchers must be told to look at their files again.
     pub(super) has_gap: bool,
+    /// The replay process. `None`: it is started when it is next needed.
     pub(super) process: Option<ReplayProcess>,
     /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
     pub(super) restores: Restores,
-    /// Events that report the close of an executable file which is open on this mount. A close is replayed by opening
-    /// the file for writing, which would keep programs from executing it, so a placeholder is opened instead. That
-    /// would make the open file appear as deleted, so the event waits until the file is closed here too.
+    /// Events that must wait. Each reports that another mount has closed an executable file which is open on this
+    /// mount.
+    ///
+    /// Replaying a close takes an open for writing, which would keep programs from executing the file. So the replay
+    /// process opens a *placeholder* instead, a made-up inode at the same name. But the kernel then drops the real
+    /// file's name, and the open file would appear as deleted. So the event waits until the file is closed here too.
     pub(super) deferred: HashMap<Ino, Event>,
     /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
     /// call could unmount such a file system. Reading them takes too long to do it for each event.

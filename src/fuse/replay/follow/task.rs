@@ -1,4 +1,8 @@
-//! The loop that fetches the cluster's events, and has each of them raised.
+//! The loop that lets inotify report the changes of other mounts.
+//!
+//! The kernel raises inotify events only for local system calls. So the loop fetches the cluster's *events*, each of
+//! which describes a change, and has each one *raised*, or *replayed*: a child of the mount repeats the change as a
+//! system call that [has no effect on the cluster](crate::replay).
 //!
 //! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, there is
 //! a *gap*, and the mount makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to
@@ -60,12 +64,14 @@ impl Follower {
     async fn follow(&mut self) {
         let mut last_answer_at = Instant::now();
         loop {
-            // All fetched events have been handled. Publish that, because a `stat` of a removed directory waits for the
-            // directory's last events: its reply makes the kernel end the directory's watches.
+            // The kernel ends the watches of a directory as soon as a reply shows that the directory was removed. So a
+            // `stat` of such a directory waits until its last events are raised. Tell these waiting requests that all
+            // events up to the entry `through` have been handled.
             self.mounted.replay.note_replayed(self.through);
 
-            // To tell whether an event is late, estimate its age. It may have happened right after the last answer, and
-            // have waited at the node while the mount was busy or paused.
+            // An event is *late* if programs have had time to open or mount the changed name since, so that the replay
+            // must take care not to disturb them. For the event's age, assume the worst: it has happened right after
+            // the last answer, and has waited at the node while the mount was busy or paused.
             let waited_at_node = last_answer_at.elapsed();
             let Some(events) = self.fetch_events(REQUEST_TIME).await else {
                 sleep(RETRY_PAUSE).await;
@@ -109,6 +115,7 @@ impl Follower {
                 self.has_gap = true;
             }
             Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
+            // `through` is unchanged, so the next request asks for the same events again.
             Err(_) => {}
         }
         None
