@@ -32,12 +32,14 @@ const CAPABILITIES: [InitFlags; 10] = [
     InitFlags::FUSE_EXPORT_SUPPORT,
     // Several lookups and listings in one directory may run at the same time.
     InitFlags::FUSE_PARALLEL_DIROPS,
-    // The command that writes also clears the setuid and setgid bits.
+    // A write must clear the file's setuid and setgid bits. The kernel leaves that to the mount, whose command for the
+    // write clears them too.
     InitFlags::FUSE_HANDLE_KILLPRIV,
     // The kernel sends with each write and truncation whether the caller may keep these bits.
     InitFlags::FUSE_HANDLE_KILLPRIV_V2,
+    // The mount opens files for direct IO, which bypasses the page cache. This allows shared mappings of such files.
     InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
-    // For mappings and sendfile, which use the page cache.
+    // The kernel drops a file's cached pages when it sees a new modification time. Mappings and sendfile use the pages.
     InitFlags::FUSE_AUTO_INVAL_DATA,
     ACCESS_LISTS,
     // The kernel sends the mode and the umask separately. A directory's default ACL replaces the umask, so only the
@@ -68,7 +70,8 @@ impl Adapter {
         if config.kernel_abi() >= PRUNES_SINCE {
             self.mounted.files.handles().set_forgets_on_request();
         }
-        // Before Linux 6.6, a file that is open for direct IO cannot have a shared mapping, which SQLite needs.
+        // Before Linux 6.6, a file that is open for direct IO cannot have a shared mapping. SQLite needs one for its
+        // index, the `-shm` file. So on such a kernel, the mount opens those files without direct IO.
         if !config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
             self.mounted.locks.indexes().set_maps_only_cached_files();
         }

@@ -1,4 +1,7 @@
 //! The state that the event loops share.
+//!
+//! The *event loops* are the threads of the FUSE library fuser. Each reads requests from the kernel, and passes them to
+//! the one [`Adapter`], which [runs them in tasks](super), and limits how many are in flight.
 
 use crate::abi::polling::Polling;
 use crate::abi::waiting::Signal;
@@ -16,14 +19,16 @@ use tokio::sync::Semaphore;
 /// The mount as fuser sees it. [`requests`](crate::requests) implements fuser's trait `Filesystem` for this type.
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
-    /// The mount point, if the adapter may have to [refuse changes itself](Adapter::is_read_only).
+    /// The mount point, if the mount has both options `ro` and `notify`. Usually the kernel refuses the changes on a
+    /// read-only mount. But `notify` raises inotify events by system calls that need a writable file system, so the
+    /// adapter must then [refuse changes itself](Adapter::is_read_only).
     pub(super) read_only_at: Option<PathBuf>,
     /// Decides whether an event loop polls for its next request instead of sleeping.
     pub polling: Polling,
     /// The limit on the memory of the whole process. `None`: the process does more than serve this mount.
     pub memory_limit: Option<MemoryLimit>,
     pub(super) write_bytes_max: u32,
-    /// ACLs are supported only if the kernel enforces them.
+    /// ACLs are supported only if the kernel enforces them. False until [`Adapter::negotiate`] has found that out.
     pub(super) supports_acls: bool,
     /// The permits for requests in flight. A request with much data takes several.
     pub(super) in_flight: Arc<Semaphore>,

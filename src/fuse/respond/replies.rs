@@ -1,4 +1,10 @@
 //! The trait [`Respond`], and how each kind of result becomes a reply.
+//!
+//! The FUSE library fuser has one type for each kind of reply, each with its own methods. [`Respond`] covers them all,
+//! so that the same code can run any request and send its result.
+//!
+//! A reply with attributes also says for how long the kernel may cache them. `send_with_time` decides that time, and
+//! records it as a *grant*, by which the mount knows that it must invalidate the kernel's cache before a change.
 
 use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use crate::mounted::Mounted;
@@ -72,8 +78,9 @@ respond!(ReplyCreate, Created, |reply, mounted, created| {
     // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    // Under the option `pages`, `opened` lets a read-only handle use the page cache. The handle that creates a file is
-    // exempt, so pass `O_RDWR` in place of `O_RDONLY`. Of the other flags, pass those about syncs and direct IO.
+    // Under the option `pages`, `opened` lets a read-only handle use the page cache. The handle that creates a file
+    // always bypasses that cache, so `opened` is told `O_RDWR` in place of `O_RDONLY`. The program's access mode stays
+    // as it is. Of the other flags, pass those about syncs and direct IO.
     let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
     let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
     let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
@@ -146,7 +153,8 @@ impl Respond for DirectoryReply {
                 if opened.is_unchecked {
                     handle |= UNCHECKED;
                 }
-                // Another directory may become the mount's root later, so record which one this handle has opened.
+                // A mount of a subdirectory shows whichever directory is at that path. So another directory may become
+                // the mount's root later. Record which one this handle has opened.
                 if self.node == INodeNo::ROOT {
                     mounted.root.note_open(handle, opened.attributes.ino);
                 }

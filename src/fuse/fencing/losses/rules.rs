@@ -1,4 +1,11 @@
-//! Decides whether a caller's change or sync fails, by the [table of rules](super).
+//! Decides whether a caller's change or sync fails because of a loss.
+//!
+//! With write-behind, a change returns before the cluster has it. If the mount's session then ends, the queued changes
+//! are gone, which is a *loss*. No caller may then be told that they are durable. Callers are judged by their
+//! *program*: a whole login, service or container. The [parent module](super) has the table of rules.
+//!
+//! The losses of *earlier mounts*, which were at the same mount point before this one, count too. Each has left its
+//! losses in a local file, its *marker*. After a lazy unmount, an earlier mount may even still be sending its queue.
 
 use super::records::Losses;
 use crate::callers::process::Ticks;
@@ -7,16 +14,20 @@ use crate::fencing::loss_record::Loss;
 use keelfs_fs::{Harm, Ino};
 
 impl Losses {
-    /// Whether a sync by this thread must fail because it may be meant for lost changes of another program: the second
-    /// and third rule of the table. This first waits until the earlier mounts have sent or lost the changes of
-    /// the thread's own program. That wait has no time limit, so the caller must set one.
+    /// Whether a sync by this thread must fail because it may be meant for lost changes of another program. That can be
+    /// so if the thread's program existed at the time of the loss, and syncs an inode with lost changes, or a directory
+    /// ([`Loss::fails_sync`]).
+    ///
+    /// This first waits until the earlier mounts have sent or lost the changes of the thread's own program. That wait
+    /// has no time limit of its own: the deadline of the FUSE request ends it.
     pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
         self.await_earlier(thread).await;
         self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
-    /// Whether a change or sync must fail by the rule for workers of the kernel: the thread is such a worker, and it
-    /// uses a file that was opened before changes of the inode were lost. `opened` returns when the file was opened.
+    /// Whether a change or sync must fail because the thread is a worker of the kernel, as for a loop device, and uses
+    /// a file that was opened before changes of the inode were lost. Such a worker belongs to no program, so it is
+    /// judged by its open file. `opened` returns when the file was opened.
     pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
         let is_older = |loss: &Loss| loss.has_lost_changes_of(ino) && opened().is_some_and(|opened| opened <= loss.at);
         let has_older_handle = self.record.lock().losses.iter().any(is_older);

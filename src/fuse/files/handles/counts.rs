@@ -1,4 +1,10 @@
 //! Keeps the counts of an inode's opens and lookups, and tells the proxy when the inode's use begins and ends.
+//!
+//! The cluster keeps an *orphan*, an inode without names, until the proxy of each mount has reported it as unused. An
+//! open inode is *in use*. So is a working directory, but of that the mount sees only that the kernel *knows* the
+//! inode: from a reply that returns the inode, a *lookup*, until the kernel sends `forget`. The kernel also knows
+//! inodes that it has merely cached. So lookups count as a use only [if the kernel will forget an unused inode](super):
+//! since Linux 6.18 on the mount's request, and on any kernel if the inode's last name was removed through this mount.
 
 use super::records::{Handles, References};
 use keelfs_fs::Ino;
@@ -15,8 +21,7 @@ impl Handles {
         let mut refs = before;
         change(&mut refs);
 
-        // Tell the proxy if the use begins or ends. Lookups count as a use only if the kernel will forget the inode
-        // once it is unused.
+        // Tell the proxy if the use begins or ends.
         let is_used_by_lookup = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
         refs.is_counted = refs.opens > 0 || is_used_by_lookup;
         if refs.is_counted && !before.is_counted {
@@ -29,7 +34,8 @@ impl Handles {
         }
 
         if before.opens > 0 && refs.opens == 0 {
-            // `references` is still locked, so the overlay hears of this close before the file can be opened again.
+            // The overlay remembers recent writes to mapped files, and forgets them at the last close. `references` is
+            // still locked, so the overlay hears of this close before the file can be opened again.
             self.overlay.closed(ino);
         }
 
@@ -42,6 +48,7 @@ impl Handles {
             }
         } else {
             all.remove(&ino);
+            // If the inode is a directory, drop the record of the names that the kernel has looked up in it.
             self.take_names(ino);
             self.inodes.forget(ino);
         }
@@ -82,7 +89,7 @@ impl Handles {
         self.forgets_on_request.load(Ordering::Relaxed)
     }
 
-    /// Wait until the kernel knows too many inodes.
+    /// Wait until the kernel knows more than `known_max` inodes. Each known inode takes memory of the mount.
     pub async fn wait_for_excess(&self) {
         self.crowded.notified().await;
     }

@@ -1,5 +1,11 @@
-//! Facts about an inode that the mount keeps while the kernel refers to the inode: whether it runs as a program, was
-//! written, or has no name yet, and who has just set its privileges.
+//! Facts about an inode that one request of the kernel reveals, and a later request needs. The mount keeps them while
+//! the kernel [refers to the inode](super):
+//!
+//! * The file *runs* as a program. A compare-and-swap must then fail with `ETXTBSY`.
+//! * The file was *written*. Its close is then reported to the cluster, as an event for programs that watch the tree.
+//! * The file is *nameless*: it was created by `O_TMPFILE`, and not linked yet. Its first link needs a special command.
+//! * A thread has just set the file's *privileges*, its mode or capabilities. overlayfs does so when it copies a file
+//!   into a nameless one, and its next change of attributes [must not drop them](crate::operations::privileges).
 
 use super::records::{Handles, PrivilegeSetter};
 use crate::abi::translate::OPENS_TO_EXECUTE;

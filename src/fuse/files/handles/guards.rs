@@ -1,7 +1,11 @@
 //! Counts an open or a lookup before the kernel gets the reply.
 //!
-//! The request may still fail after the count. So each count returns a guard. If the guard is dropped before the reply,
-//! it takes the count back.
+//! The cluster must keep an unlinked inode while a program [may use it](super). So the mount counts the kernel's
+//! references to each inode: the *opens*, which the kernel ends by `release`, and the *lookups*, which it ends by
+//! `forget`. Every reply that returns the inode to the kernel is a lookup.
+//!
+//! The request may still fail after the count, and the kernel would never end a reference that it has not got. So each
+//! count returns a guard. If the guard is dropped before the reply, it takes the count back.
 
 use super::records::Handles;
 use crate::files::alias::{Alias, is_alias};
@@ -32,8 +36,8 @@ impl Handles {
         may_use.then(|| LookupGuard { handles: Some(self.clone()), ino })
     }
 
-    /// As [`Handles::count_lookup`], for an inode in `.snapshots`. `None`: the kernel knows another inode by the same
-    /// number, which is a hash.
+    /// As [`Handles::count_lookup`], for an inode in `.snapshots`. The kernel knows such an inode by an *alias*, whose
+    /// number is a hash, and so can collide. `None`: the kernel already knows another inode by the same number.
     pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
         let lookup = self.count_lookup(alias.number())?;
         // The first lookup records what the number stands for. Later ones must mean the same.

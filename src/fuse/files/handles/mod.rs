@@ -2,7 +2,8 @@
 //!
 //! An inode that has lost its last name, an orphan, must stay while a program uses it. But an `open` writes no log
 //! entry, so the cluster asks each session whether it uses the orphan. This module tells the proxy which inodes are *in
-//! use*, and the proxy answers for its session. After a no, the cluster may delete the orphan, so no new use may begin.
+//! use*, and the proxy answers for its session. Once the proxy has reported an orphan as unused, the cluster may delete
+//! the orphan, so no new use may begin.
 //!
 //! Code that opens an inode must therefore keep this order:
 //!
@@ -21,7 +22,8 @@
 //!   inode counts as in use without being open.
 //!
 //! [`guards`] counts each open and lookup, and [`counts`] applies these rules to the counts. [`flags`] and
-//! [`directories`] keep other facts that last as long as the kernel's references. All work on the [`records`].
+//! [`directories`] keep other facts that last as long as the kernel's references. [`records`] defines the data that
+//! these four modules share.
 
 mod counts;
 mod directories;

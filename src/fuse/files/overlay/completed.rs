@@ -1,4 +1,12 @@
 //! A remembered write, and which of its bytes a write-back may still need.
+//!
+//! `write(2)` bypasses the kernel's page cache, but mappings use it. The kernel fills a page by a *page read*, and
+//! sends a changed page to the mount as a *write-back*. That can undo a write in two ways, so the mount remembers
+//! recent writes, and [copies their bytes into the write-back](super):
+//!
+//! * The page was read before the write, and so has the old bytes.
+//! * The page was read after an append, say from 5 to 8 bytes, but the kernel still takes 5 for the file's size. It
+//!   then [*zeroes*](super::zeros) the page from byte 5 on.
 
 use super::ranges::{cut, intersection};
 use bytes::Bytes;
@@ -10,16 +18,20 @@ pub(super) const WRITE_OVERHEAD_BYTES: usize = 256;
 
 /// A completed write.
 pub(super) struct Completed {
+    /// Identifies the write among all of this mount, so that it can be forgotten when its time is over.
     pub(super) id: u64,
+    /// The version that the write has given the file.
     pub(super) version: LogIndex,
     pub(super) offset: u64,
     pub(super) data: Bytes,
     /// The write reached to the end of the file. So it may have been an append to a file that ended at `offset`.
     pub(super) is_at_end: bool,
-    /// The parts of the write that no page read has returned yet, in order. They replace the bytes of any write-back.
+    /// The parts of the write that no page read has returned yet, as ranges of the file, in order. A cached page may be
+    /// older than the write there, so these parts replace the bytes of any write-back.
     pub(super) unread: Vec<Range<u64>>,
-    /// The parts of the write that the file still has, as far as the mount knows, in order. They replace only bytes
-    /// that the kernel has zeroed.
+    /// The parts of the write that the file still has, as far as the mount knows, in the same form. Once a page has
+    /// been read, a program may store newer bytes into it. So these parts replace only bytes that the kernel has
+    /// zeroed.
     pub(super) current: Vec<Range<u64>>,
 }
 
@@ -29,13 +41,15 @@ impl Completed {
         self.data.len() + WRITE_OVERHEAD_BYTES
     }
 
-    /// A page read has filled the range `pages`, and returned `bytes` from `offset` on. If these bytes differ from the
-    /// write, it has been overwritten or cleared since, perhaps by another mount. Then that range is no longer current.
+    /// A page read of this write's version or a later one has returned `bytes` from `offset` on. `pages` is the range
+    /// of the whole pages that it has filled, and begins at or after `offset`. If the bytes differ from the write, the
+    /// write has been overwritten or cleared since, perhaps by another mount. Then the overlap is no longer `current`.
     pub(super) fn cut_if_replaced(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
         let overlap = intersection(&(self.offset..self.offset + self.data.len() as u64), pages);
         if overlap.is_empty() {
             return;
         }
+        // The overlap lies within both the write and the pages, so it begins before neither `self.offset` nor `offset`.
         let relative_to = |start: u64| (overlap.start - start) as usize..(overlap.end - start) as usize;
         // `now_in_file` is `None` if the file ends before the end of the overlap, which counts as a difference too.
         let now_in_file = bytes.get(relative_to(offset));
@@ -51,6 +65,7 @@ impl Completed {
         let unread = self.unread.iter().map(|part| intersection(part, range));
         let lost = self.current.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));
         let parts = unread.chain(lost).filter(|part| !part.is_empty());
+        // `unread` and `current` begin as the range of the write, and only shrink. So each part lies within `data`.
         let in_data = |offset: u64| (offset - self.offset) as usize;
         parts.map(move |part| (part.start, &self.data[in_data(part.start)..in_data(part.end)]))
     }

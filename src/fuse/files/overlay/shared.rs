@@ -1,4 +1,9 @@
 //! The [`Overlay`], which all requests of a mount share, and the events after which it forgets writes.
+//!
+//! `write(2)` bypasses the kernel's page cache, but mappings use it. The kernel fills a page by a *page read*, and
+//! sends a changed page to the mount as a *write-back*. If the page was read before a write, its write-back would undo
+//! that write. So the overlay remembers recent writes, and [copies their bytes into such a page](super). It must forget
+//! bytes that the file no longer has, and it may forget a write once no page can be older.
 
 use super::ranges::cut;
 use super::records::{OverlayState, REMEMBERED_TIME};
@@ -33,6 +38,7 @@ impl Overlay {
         let mut state = self.state.lock();
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version < version) {
+            // These two lists have the ranges of the write that may still be copied into a write-back.
             cut(&mut write.unread, &range);
             cut(&mut write.current, &range);
         }
@@ -46,6 +52,7 @@ impl Overlay {
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
         inode.has_pages = false;
         let forgotten: usize = inode.completed.drain(..).map(|write| write.bytes()).sum();
+        // `state.bytes` is the sum of `bytes()` over all remembered writes, so it includes these.
         state.bytes -= forgotten;
         state.remove_idle(ino);
     }

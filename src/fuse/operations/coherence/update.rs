@@ -1,8 +1,12 @@
 //! Sends the notifications of an [`Update`], under the inode's update lock.
 //!
-//! A notification makes the kernel discard the replies in flight. That must not happen to a *protected* reply, which
-//! brings a value that no notification can bring, such as a new mode. So a request first waits until the protected
-//! replies to other threads are processed, and then takes the lock.
+//! A *notification* is a message that the mount sends to the kernel without a request. It can drop a file's cached
+//! attributes or pages, or raise its size. An *update* is the set of notifications that [one reply needs](super). Each
+//! inode has an *update lock*, so that only one request at a time sends an update.
+//!
+//! A notification also makes the kernel discard the replies *in flight*, which their threads have not processed yet.
+//! That must not happen to a *protected* reply, which brings a value that no notification can bring, such as a new
+//! mode. So a request first waits until the protected replies to other threads are processed, and then takes the lock.
 //!
 //! Cost: a notification blocks while the kernel is reading a page of the file, and only the mount's process can answer
 //! that read. If the process is killed meanwhile, the read is never answered, and the mount hangs until `umount -f`. To
@@ -35,7 +39,9 @@ impl Call {
     }
 
     /// As [`Call::lock_updates`], after the protected replies are processed. The request that had the lock before may
-    /// have added such a reply, so this waits a second time if necessary.
+    /// have added such a reply, so this waits a second time if necessary. There is no third wait: protected replies
+    /// delay a request only for a limited time, and the mount [checks new permissions](crate::operations::permissions)
+    /// itself in case their reply is discarded.
     pub(super) async fn lock_after_protected(&self, ino: Ino) -> Option<UpdateGuard> {
         self.wait_for_protected(ino).await;
         let lock = self.lock_updates(ino).await?;
@@ -72,8 +78,8 @@ impl Call {
 
     /// Run `update`, which may block on pages, and then release the lock.
     ///
-    /// The inode's record has already recorded the update, so it must happen. It gets a task of its own, because the
-    /// task of a request ends if its caller is killed.
+    /// The mount's record of the inode already counts the update as sent, so it must happen. It gets a task of its own,
+    /// because the task of a request ends if its caller is killed.
     pub(super) async fn run_blocking_update(
         &self,
         ino: Ino,
@@ -106,6 +112,8 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
     } else if update.discards {
         notifier.drop_attributes(ino);
     }
+    // Another thread may still be reading the dropped last page, which has zeros after the former end of the file. Once
+    // the size has risen, that thread would return the zeros as data. So wait for such threads first.
     if update.awaits_readers {
         let readers = inodes.with(ino, |inode| inode.pages.readers.take_others(caller.tid));
         readers.unwrap_or_default().wait();
@@ -122,8 +130,9 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         notifier.extend(ino, min_size);
     }
 
-    // Other requests wait for a notification until some time after it was recorded. It was recorded when it was
-    // planned, but the steps above may have taken long. So record it again, to count that time from now.
+    // For `PROCESS_TIME` after `note_invalidation`, the mount delays protected replies, which the kernel might discard.
+    // That time began when the update was planned, and may have run out during the steps above. So start it again.
+    // `min_size` is the size that the kernel now has at least.
     inodes.with(ino, |inode| {
         inode.size.is_extending = false;
         inode.note_invalidation(min_size, caller);

@@ -1,8 +1,10 @@
 //! Reads and changes the attributes of an inode, as for `stat` and `chmod`.
 //!
 //! The kernel also asks for attributes on its own: before it seeks to the end of a file, reads cached pages, or
-//! searches a directory. It then goes on with what it has cached. So the mount makes those caches right before it
-//! replies ([`coherence`](crate::operations::coherence)).
+//! searches a directory. It then uses its own copy of the attributes, and its cached pages and names. A reply normally
+//! updates that copy. But the kernel *discards* the reply if anything else, such as a write, has updated the copy since
+//! the request began. So the mount corrects the kernel's caches before it replies
+//! ([`coherence`](crate::operations::coherence)).
 
 use super::handle::reads_pages;
 use crate::kernel_cache::inode::{Caller, Purpose};
@@ -36,6 +38,8 @@ impl Call {
         if handle.is_some() {
             self.lower_size_if_shrunk(ino, &found).await?;
         }
+        // After a reply about a directory, the kernel may end the directory's watches, or use the names that it has
+        // cached there. Both waits return at once for other kinds of inodes.
         self.wait_for_events_of_removed_directory(ino, &found).await;
         self.wait_until_names_are_current(&found).await;
 
@@ -65,7 +69,8 @@ impl Call {
         }
     }
 
-    /// The part of [`Call::set_attributes`] that submits the changes, and prepares the kernel for the reply.
+    /// Submit the changes, and prepare the kernel for the reply. [`Call::set_attributes`] calls this after it has
+    /// checked the caller's rights, and has dealt with the set-ID bits.
     pub async fn change_attributes(
         &self,
         ino: Ino,
@@ -83,12 +88,15 @@ impl Call {
         match size {
             None => {
                 self.inodes().with(ino, |inode| inode.note_own_setattr(&attributes, &changes));
-                // The kernel never discards the reply to a change of attributes, so that reply must not be outdated.
+                // The kernel never discards the reply to a change of attributes, so a late one could bring an old size
+                // back. So reply with the newest attributes, and make replies with a larger size wait for
+                // `PROCESS_TIME`, in which the caller is expected to process this reply.
                 let newest = self.before_unconditional_reply(attributes, PROCESS_TIME).await;
                 Ok(newest)
             }
             Some(size) => {
-                // The overlay must forget the writes beyond the new end.
+                // The overlay remembers recent writes, and copies their bytes into older pages that the kernel writes
+                // back. It must forget the writes beyond the new end, or truncated bytes could return.
                 self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
                 self.prepare_truncation_reply(&attributes).await;
                 Ok(attributes)

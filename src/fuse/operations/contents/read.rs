@@ -14,7 +14,9 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_proxy::Freshness;
 
-/// How often pages are read at most, if the file grows each time before the reply is sent.
+/// How often pages are read at most, if the file grows each time before the reply is sent. A file may grow without
+/// pause, so the last try is returned even if it is outgrown too. The kernel's size may then be too low until the
+/// kernel next gets the attributes.
 const PAGE_READ_TRIES: u32 = 3;
 
 impl Call {
@@ -51,6 +53,7 @@ impl Call {
         let mut tries = 0;
         loop {
             let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
+            // `head` has the version and the size that the file had when these bytes were read.
             let (head, bytes) = read.map_err(failed)?;
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
@@ -61,6 +64,7 @@ impl Call {
                     continue;
                 }
             }
+            // Record that the pages now contain all writes up to this version.
             page_read.completed(u64::from(length), &bytes, head.version);
             return Ok(bytes);
         }

@@ -4,7 +4,9 @@
 //! * A write *through pages* is a `write(2)` whose data the kernel has also copied into its page cache.
 //! * A [write-back](super::write_back) contains pages that programs have changed through a mapping.
 //!
-//! All three first wait for their turn in the queue of the [overlay](crate::files::overlay).
+//! A write-back brings whole pages, which may be older than a direct write to the same range, and would undo that
+//! write. The [*overlay*](crate::files::overlay) prevents this. All three kinds first wait for their turn in its queue.
+//! It also remembers recent direct writes, and *lays them over* a write-back: it copies their bytes into the old pages.
 
 use super::handle::{reads_pages, syncs};
 use super::position::{Position, WriteAt};
@@ -18,8 +20,11 @@ use fuser::Errno;
 use keelfs_fs::{Attributes, Command, Ino, Reply};
 
 impl Call {
-    /// Write data, and return its length. `target` says where the data goes. `at` is where the kernel assumes that it
-    /// goes, which may be wrong for an append. `pending`: the result of [`WriteAt::register`].
+    /// Write data, and return its length.
+    ///
+    /// `target` says where the data goes, and `at` where the kernel assumes that it goes. These can differ for an
+    /// append: the kernel assumes the offset 100, but another mount has extended the file to 150 bytes. `pending` is
+    /// this write's place in the overlay's queue, from [`WriteAt::register`].
     pub async fn write(
         &self,
         at: Position,
@@ -47,8 +52,9 @@ impl Call {
 
         // This is a direct write.
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
-        // The overlay needs the offset where the data really went. But `prepare_change_reply` needs the end that the
-        // kernel has assumed, because the kernel raises its size of the file to that end.
+        // The overlay needs the offset where the data really went. For an append, these are the last `length` bytes of
+        // the file as the command has left it. But `prepare_change_reply` needs the end that the kernel has assumed,
+        // because the kernel raises its size of the file to that end.
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         pending.completed(offset, written.version, written.size, data);
         self.prepare_change_reply(ino, Some(&written), at.offset.saturating_add(length.into())).await;
@@ -68,6 +74,8 @@ impl Call {
         let _locked_page = overlay.page_read_arrived(ino, offset);
         // The pages have the data already, although the write may fail. So they match no version of the file.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
+        // The file has pages now, and may be mapped. Record the processes that may have mapped it, so that the mount
+        // can refuse the write-back of the pages if one of those processes loses a lock.
         self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         let written: Attributes = typed(self.change(ino, Some(handle), command, data).await?)?;
         // Older writes to this range must not be laid over the new data either.
@@ -97,9 +105,12 @@ impl Call {
     /// `fsync(2)`: wait until the changes that write-behind has queued are durable. Fails if the caller may be syncing
     /// queued changes that were lost. Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
-        // If no mount at this path has used write-behind, each change was durable when its call returned.
+        // `None`: neither this mount nor an earlier one at the same mount point has used write-behind. Each change was
+        // then durable when its call returned.
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
+        // The caller may be a thread of the kernel, as for a loop device. Such a thread belongs to no program, so it is
+        // judged by its handle. Other callers are judged by their program, in `fails_sync`.
         if let Some(handle) = handle {
             self.check_kernel_worker(ino, handle).await?;
         }

@@ -5,17 +5,18 @@
 //! and the program's next write to `db` must fail.
 //!
 //! A [*holder*](crate::fencing::holders) is a process that relies on a lock of this mount. When the session of that
-//! lock ends, the lock is *lost*. A *handle* is an open file. What the mount refuses after a loss is *fenced*:
+//! lock ends, the lock is *lost*. A *handle* is an open file. A program can also change a file through a mapping, whose
+//! *pages* the kernel later writes back. The changes and write-backs that the mount refuses after a loss are *fenced*:
 //!
 //! | fenced | until | checked in |
 //! |---|---|---|
 //! | the changes of a holder of a lost lock | it has unlocked or closed the locked file | [`changes`] |
-//! | the handles that this holder had open, unless they get a new lock | these handles are closed | [`changes`] |
+//! | changes through a handle that this holder had open, unless a new lock is taken through that handle | the handle is closed | [`changes`] |
 //! | the pages of a file that this holder [has mapped](crate::fencing::open_files), and new locks on that file | it has unmapped and closed that file | [`pages`] |
 //! | the pages of a command that `keelfs lock` kills | the command has ended | [`pages`] |
 //!
-//! Both modules ask [`inspection`] whether a process relies on a lost lock. [`release`] removes the records of a closed
-//! handle. [`lost_changes`] deals with a second kind of loss: of changes, not of locks.
+//! [`changes`] and [`pages`] ask [`inspection`] whether a process relies on a lost lock. [`release`] removes the
+//! records of a closed handle. [`lost_changes`] deals with another loss: of changes that write-behind had queued.
 
 mod changes;
 mod failure;

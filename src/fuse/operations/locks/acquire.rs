@@ -1,7 +1,12 @@
 //! Gets a lock, in as many attempts as that takes.
 //!
-//! Each attempt first waits for the [releases](super::release) on the inode. It then counts the request in the lock
-//! table, sends the command, and waits for the grant if the cluster has queued the request.
+//! The locks of a closed file are ended in the background, by a [*release*](super::release). Until then they could
+//! conflict with a new request, so each attempt first waits for the releases on the inode. It then *counts* the request
+//! in the mount's [lock table](crate::locks), so that a close knows that there may be a lock to end. Then it sends the
+//! command, and waits for the grant if the cluster has queued the request.
+//!
+//! Only one mount at a time may lock the index file of an SQLite or LMDB database. For a request on such a file, the
+//! mount first needs a [*claim*](crate::locks::claims): a lock of its own, which excludes all other mounts.
 //!
 //! A request that waits for its lock, such as `flock` without `LOCK_NB`, has no deadline. For example, if the majority
 //! is lost meanwhile, the mount makes new attempts until the lock is granted or the caller gets a signal.
@@ -71,16 +76,20 @@ impl Call {
         self.check_pages(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };
+        // A cancel by another thread can make this request look granted. To notice that, `await_grant` needs the
+        // number of the mount's cancels from before the request is sent.
         let cancels_before = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
             Begin::Counted => {}
             Begin::Releasing => return Ok(AttemptOutcome::Retry),
-            // The kernel has reused the owner number of a closed file, whose locks must be released first.
+            // The kernel identifies a lock's owner by a number, and has reused the number of a closed file. The cluster
+            // would take that file's locks for the caller's, so they must be released first.
             Begin::Reused => {
                 self.mounted.release(request.ino, vec![request.owner]);
                 return Ok(AttemptOutcome::Retry);
             }
-            // This handle held locks in a session that has ended.
+            // This handle held locks in a session that has ended. It gets no new ones, so that its program cannot go on
+            // as if it had held them all along. `note_harm` makes the mount report the caller's process as affected.
             Begin::Lapsed => {
                 self.note_harm(Harm::LostLock);
                 return Err(Failure::Refused(Refusal::SessionEnded));

@@ -3,8 +3,10 @@
 //! The wait has no deadline. It ends with the grant or with a signal to the caller. If both happen at once, the caller
 //! may keep the lock, as POSIX allows.
 //!
-//! The cluster reports `Held` if the owner no longer waits for the range, and holds it in any mode. That alone does not
-//! prove a grant, because a cancel ends the waits of all threads of the owner for that range:
+//! The mount learns of the grant by asking for the request's status. The cluster tells locks apart only by their
+//! *owner*, and all threads of a process are one owner of `fcntl` locks. It reports `Held` if the owner no longer waits
+//! for the range, and holds it in any mode. That alone does not prove a grant, because the *cancel* that the mount
+//! sends after a signal ends the waits of all threads of the owner for that range:
 //!
 //! 1. A process holds a shared lock. Its threads A and B both wait for an exclusive lock on the same range.
 //! 2. A gets a signal, and its cancel removes both waits.
@@ -12,6 +14,9 @@
 //!
 //! So the mount counts its cancels, and `cancels_before` is that count from before the request was sent. If the count
 //! has changed, [`Call::confirm`] must check the lock.
+//!
+//! The index file of an SQLite or LMDB database is a special case. The mount [*claims*](crate::locks::claims) such a
+//! file by a lock of its own, and then keeps its programs' locks and waits itself, without telling the cluster.
 
 use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, QUERY_INTERVAL, SIGNAL_INTERVAL};
 use crate::abi::waiting::Signal;
@@ -34,7 +39,8 @@ impl Call {
         signal: &Signal,
     ) -> Result<AttemptOutcome, Failure> {
         let wait = (request.ino, request.owner, request.range);
-        // The cluster does not know the waits on a claimed file. Such a wait has no waiter, and is checked by a timer.
+        // A waiter sleeps until the cluster may have ended the wait, and its `turn` returns then. The cluster does not
+        // know the waits on a claimed file, so such a wait has no waiter, and is checked by a timer.
         let mut waiter = if request.is_claimed { None } else { Some(self.proxy().lock_waiter(session, wait)) };
         // A program repeats an interrupted call, which then joins the end of the queue. If each signal cancelled the
         // wait at once, a program with a fast timer would never get a busy lock. So every wait lasts a minimum time.
@@ -116,7 +122,8 @@ impl Call {
     }
 
     /// The owner holds the range, but perhaps only by an older lock in another mode. To find out, request the wanted
-    /// lock again without waiting, which succeeds if the owner has it already.
+    /// lock again without waiting, which succeeds if the owner has it already. If that request conflicts with another
+    /// owner's lock, nothing was granted, and the result is `on_conflict`.
     async fn confirm(
         &self,
         request: LockRequest,
@@ -142,10 +149,10 @@ impl Call {
         if request.is_claimed {
             return self.mounted.under_claim(session, &command);
         }
-        // If this command times out, the drop of the `Attempt` cancels the wait in the background, and unlocks the
-        // range if the wait was granted. So a short time limit is usually enough. But if the owner holds other locks on
-        // the file, the new lock may have merged with them, and cannot be unlocked alone. The program must then learn
-        // the real outcome, so the command gets more time.
+        // If this command times out, the request is abandoned (`super::attempt`): the mount cancels the wait in the
+        // background, and unlocks the range if the wait was granted. So a short time limit is usually enough. But if
+        // the owner holds other locks on the file, the new lock may have merged with them, and cannot be unlocked
+        // alone. The program must then learn the real outcome, so the command gets more time.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
         let time = if may_merge { ATTEMPT_TIME } else { CANCEL_TIME };
         let deadline = Instant::now() + time;

@@ -1,4 +1,9 @@
 //! Checks whether a name may be cached, and whether a cached name is still right.
+//!
+//! The reply to a lookup may let the kernel cache the name, or that the name does not exist, for 40 ms. The mount
+//! cannot take that back, so another client's change of the name must [wait until it has expired](super). For that, the
+//! mount records each cached name as a *grant*. It records the grant first, and only then checks the name. In the other
+//! order, a change could arrive between the two steps, find no grant, and not wait.
 
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
@@ -20,7 +25,9 @@ impl Call {
         if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
             return false;
         }
-        // The kernel must know both inodes under one node id each, and must have the parent's current permissions.
+        // The kernel must know the parent, and the inode at the name if there is one, under one node id each. It must
+        // also have the parent's current permissions, because a cached name causes no lookup that the mount could
+        // check.
         if !self.has_one_node(parent) || name.found.is_some_and(|ino| !self.has_one_node(ino)) {
             return false;
         }
@@ -41,6 +48,7 @@ impl Call {
     pub(super) async fn is_right(&self, name: &CachedName) -> bool {
         let CachedName { at, found } = name;
         let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
+        // `found` is the inode that the kernel has at the name. `None`: the kernel caches that the name does not exist.
         let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
         let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
         let is_known = self.inodes().with(ino, |inode| {
@@ -50,9 +58,11 @@ impl Call {
         is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
     }
 
-    /// Whether the kernel knows this inode under exactly one FUSE node id, and is not moving it to another parent. This
-    /// is false for the root of a mount of a subdirectory, which another directory can replace without any change of
-    /// this inode.
+    /// Whether the kernel knows this inode under exactly one *node id*, its number in FUSE requests, and is not moving
+    /// it to another parent. A directory that another mount has moved can get a second node id.
+    ///
+    /// This is also false for the root of a mount of a subdirectory: another directory can take over that path, and the
+    /// root's node id with it, without any change of this inode.
     pub(super) fn has_one_node(&self, ino: Ino) -> bool {
         self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
     }

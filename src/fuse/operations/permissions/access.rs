@@ -1,4 +1,9 @@
 //! Checks the permission to read, write or execute an inode, as the kernel would with current attributes.
+//!
+//! The kernel normally makes this check itself, by its own copy of the attributes. But that copy [can be old](super).
+//! For example, another mount runs `chmod 600`, and the kernel discards the reply with the new mode, because another
+//! thread has updated the copy meanwhile. The kernel then permits an open by the old mode, so the mount must refuse it.
+//! Root, whom a mode does not normally restrict, is exempt from such repeated checks.
 
 use crate::abi::translate::OPENS_TO_EXECUTE;
 use crate::callers::rights::{self, EXECUTE, READ, WRITE};
@@ -35,8 +40,8 @@ impl Call {
         self.check_access(&inode, wanted).await
     }
 
-    /// Check the current permissions of a directory that the kernel has checked with the last known ones,
-    /// [during an outage](crate::operations::waiting).
+    /// Check the current permissions of a directory. [While the majority was lost](crate::operations::waiting), the
+    /// mount has given the kernel the last known permissions, and the kernel has admitted the caller by those.
     pub async fn check_current_access(&self, directory: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -57,6 +62,9 @@ pub fn wanted_by_open(flags: i32) -> u32 {
 }
 
 /// Whether the mode permits the open, whatever supplementary groups the caller has.
+///
+/// This is for an open with `O_CREAT` that finds that another mount has just created the file. The kernel has then
+/// checked only the permission to create a file, and not the mode of the existing one.
 pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> bool {
     let wanted = wanted_by_open(flags);
     let grants = |bits: u32| bits & wanted == wanted;

@@ -1,7 +1,14 @@
 //! Checks a lookup again if the kernel may have permitted it by outdated attributes of the directory.
 //!
-//! The kernel first asks for the directory's attributes, and then sends the lookup. The mount marks the caller at the
-//! first request, and checks it at the second.
+//! Before a lookup, the kernel checks the permission to *search* the directory (the bit `x`). That check can be wrong:
+//!
+//! 1. Another mount changes the directory's mode from 755 to 700.
+//! 2. A thread of another user resolves a path, and the kernel asks for the directory's attributes.
+//! 3. The mount replies with 700. But the kernel [discards](crate::operations::coherence) that reply, because another
+//!    thread has updated the inode meanwhile.
+//! 4. The kernel permits the search by the mode 755, and sends the lookup.
+//!
+//! So in step 3 the mount records that a *recheck* is due for this thread, and in step 4 it makes the check itself.
 
 use crate::callers::rights::EXECUTE;
 use crate::operations::call::Call;
@@ -11,10 +18,8 @@ use std::time::Instant;
 
 impl Call {
     /// The caller is about to get these attributes. If they are those of a directory with new permissions, record that
-    /// the mount must check the caller's next lookup in that directory.
-    ///
-    /// Before a lookup, the kernel checks the permission to *search* the directory (the bit `x`), and asks for the
-    /// directory's attributes to do so. If it discards the reply, it permits the lookup by the old permissions.
+    /// a recheck is due at the caller's next lookup in that directory. Root, whom a mode does not normally restrict,
+    /// gets no recheck.
     ///
     /// The mount must not simply check all lookups. overlayfs repeats lookups in its layers without the kernel's check,
     /// and with the id of a user who may have no access to the layer. A check by the mount would refuse those lookups.
@@ -31,11 +36,13 @@ impl Call {
     }
 
     /// Check the permission to search this directory, if the kernel may have checked it with old attributes. That is so
-    /// if the caller has got the last known attributes [during an outage](crate::operations::waiting), or has a record
-    /// from [`Call::require_lookup_check_if_permissions_changed`].
+    /// in two cases. While the majority was lost, the caller may have got the last known attributes, and is then marked
+    /// as [*unchecked*](crate::operations::waiting). Or a recheck is due, by
+    /// [`Call::require_lookup_check_if_permissions_changed`].
     ///
-    /// The caller stays due for this check until it has passed. If the lookup of a name in the kernel's cache fails,
-    /// Linux 6.1 repeats the lookup without a new check (`fuse_dentry_revalidate`), and the repetition must fail too.
+    /// The mark or the due recheck is removed only after the check has passed. If the lookup of a name in the kernel's
+    /// cache fails, Linux 6.1 repeats the lookup without a new check (`fuse_dentry_revalidate`), and the repetition
+    /// must fail too.
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
         let kernel = &self.mounted.kernel;
         let uid = self.credentials.uid;

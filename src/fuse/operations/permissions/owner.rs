@@ -1,11 +1,15 @@
 //! Checks the changes that only the owner of an inode, or an administrator, may make.
+//!
+//! The kernel makes [most such checks](super) itself. The mount adds those for which the kernel may use an outdated
+//! owner, those that some kernels skip, and those for attributes whose meaning only keelfs knows.
 
 use crate::callers::rights;
 use crate::operations::call::Call;
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange};
 
-/// The id that the kernel assigns to no user.
+/// The id that the kernel assigns to no user. It stands in for a caller that has no id, and for a root who may not keep
+/// the set-ID bits of a file.
 pub const NOBODY: u32 = u32::MAX;
 
 impl Call {
@@ -23,6 +27,8 @@ impl Call {
             return Ok(());
         }
         let file = self.attributes(ino).await?;
+        // The capability `CAP_CHOWN` permits a `chown` of another user's file. Without it, the caller must be the
+        // owner.
         if sets_owner && rights::may_change_owner(self.tid, self.credentials, &file) {
             Ok(())
         } else {

@@ -1,8 +1,11 @@
-//! Lets a process end during an outage.
+//! Lets a process end during an *outage*: while the majority is lost, and the mount option `hard` makes calls wait.
 //!
 //! An exit closes the files of the process, and waits until their locks are released and their mapped pages are written
 //! back. Both need the majority, and no signal ends these waits. So without this file, a program that is killed during
 //! an outage would stay until the majority is back.
+//!
+//! Each wait below gives [`Call::or_in_outage`] the normal work, and a closure `give_up` that runs only in an outage.
+//! When `give_up` returns `Some(())`, the request succeeds although the work has not finished.
 
 use crate::operations::call::Call;
 use crate::outage::Outage;
@@ -55,7 +58,8 @@ impl Call {
     }
 }
 
-/// Wait until the condition holds. The outage may end meanwhile, so each condition in this file tests it again.
+/// Wait until the condition holds. An outage may end during this wait, so the callers include `outage.is_on()` in their
+/// conditions.
 async fn poll_until(condition: impl Fn() -> bool) {
     while !condition() {
         sleep(EXIT_POLL).await;

@@ -1,5 +1,9 @@
-//! `stat`, `opendir` and `statfs`, which tools such as `df` call on a mount point. During an outage, they get the last
-//! known answers.
+//! `stat`, `opendir` and `statfs`, which tools such as `df` call on a mount point.
+//!
+//! With the mount option `hard`, calls wait while the majority is lost, which is an [*outage*](super). So that those
+//! tools do not hang, these three calls then get the last known answers. But the kernel checks permissions by such an
+//! answer, and they may have changed since. So a caller that gets last known attributes is marked as
+//! [*unchecked*](super::unchecked), and the mount checks it again when the majority is back.
 //!
 //! Each call has two parts. `current` asks the cluster. `last_known` runs only during an outage, and returns `None` if
 //! the call must keep waiting for the cluster.
@@ -22,8 +26,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Mounted {
-    /// Fetch the root's attributes and the capacity once, so that there are last known answers even if an outage begins
-    /// before any program has asked.
+    /// Fetch the root's attributes, some of its extended attributes, and the capacity once, so that there are last
+    /// known answers even if an outage begins before any program has asked.
     pub async fn prepare_for_outage(self: Arc<Self>) {
         let Some(outage) = self.outage.clone() else { return };
         let root = self.root.ino();
@@ -50,6 +54,8 @@ impl Mounted {
 impl Call {
     /// `getattr` and `statx`.
     pub async fn stat(&self, inode: INodeNo, handle: Option<u64>) -> Result<Reported, Errno> {
+        // If the mount shows a subdirectory, `current_ino` looks up which directory is at that path by now. That needs
+        // the cluster, so `last_known` uses the directory that was there last.
         let current = async { self.get_attributes(self.current_ino(inode).await?, handle).await };
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await?;
@@ -64,6 +70,7 @@ impl Call {
     /// `opendir`. If the kernel may have checked the open with the last known permissions, the handle is marked as
     /// unchecked, and each listing through it checks them again.
     pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
+        // Both parts use 0 as the flags of `open(2)`, which is `O_RDONLY`.
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await?;
             let open = self.handles().open(attributes.ino)?;

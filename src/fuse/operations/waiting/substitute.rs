@@ -1,7 +1,10 @@
 //! Notices an outage, and ends a waiting call with a substitute result.
 //!
-//! For example, `df` calls `statfs` while the majority is lost. The query for the capacity gets no answer. After
-//! [`CURRENT_TIME`], the call returns the last known capacity instead.
+//! An *outage* is a time in which the mount cannot reach a majority. With the mount option `hard`, calls wait until it
+//! is over, but [a few calls must not](super). For example, `df` calls `statfs`, and the query for the capacity gets no
+//! answer. After [`CURRENT_TIME`], the call returns the last known capacity as a *substitute* for the *current* one.
+//!
+//! Without `hard`, calls time out instead. `Mounted::outage` is then `None`, and both functions only run the work.
 
 use crate::mounted::Mounted;
 use crate::operations::call::Call;
@@ -26,6 +29,7 @@ impl Mounted {
         let suspect = async {
             loop {
                 sleep(SUSPICION_TIME).await;
+                // This starts a task that asks for a majority, and so finds out when an outage begins and ends.
                 outage.suspect(&self.proxy);
             }
         };

@@ -1,7 +1,8 @@
 //! Marks the callers that the kernel may have admitted by outdated permissions.
 //!
-//! The kernel checks permissions with the attributes that the mount gives it. During an outage, those are the last
-//! known ones, and another mount may have revoked a permission since. So the mount marks a caller that gets them as
+//! The kernel checks permissions with the attributes that the mount gives it. During an [*outage*](super), when the
+//! majority is lost, the mount gives it the last known attributes of the mount's root, so that `df` does not hang. But
+//! another mount may have revoked a permission since. So the mount marks a caller that gets these attributes as
 //! *unchecked* in that directory. The caller's next lookup, listing or read of an extended attribute there waits for
 //! the majority, and checks the permissions again.
 
@@ -9,7 +10,8 @@ use crate::operations::call::Call;
 use crate::outage::Outage;
 use keelfs_fs::Ino;
 
-/// This bit of a directory's handle means that it was opened with the last known permissions.
+/// If an unchecked caller opens the directory, the mark passes to the handle, as this bit of the handle's number. The
+/// kernel sends that number with each listing, so the mount knows that it must check the permissions first.
 pub const UNCHECKED: u64 = 1 << 60;
 
 /// The table of marks is full. A caller without a mark would not be checked again, so it must not get the last known

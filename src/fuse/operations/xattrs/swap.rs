@@ -1,6 +1,10 @@
 //! The virtual attributes that change files only under a condition: compare-and-swap, and transactions.
 //!
-//! A content that is too large for one attribute arrives in parts, which the mount collects before it swaps them in.
+//! In a *swap*, a program sets `user.keelfs.cas` to the version that it expects the file to have, and a new content. If
+//! the file has another version by then, the swap has *lost*, and fails with `EBUSY`.
+//!
+//! A content that is too large for one attribute arrives in *parts*, which the mount collects before the swap. If the
+//! content is also too large for one log entry, the mount uploads it in *pieces*, and then swaps them in at once.
 
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::files::staged::ContentKey;
@@ -37,6 +41,7 @@ impl Call {
     /// Whether the file begins with `#!`. A script may be swapped: the kernel executes it only for a moment, to find
     /// its interpreter.
     async fn is_script(&self, ino: Ino) -> Result<bool, Errno> {
+        // Read 2 bytes at the offset 0.
         let start = self.proxy().read(self.cluster_ino(ino), 0, 2, self.deadline).await;
         Ok(start.map_err(|failure| of_failure(&failure, CallKind::Change))? == "#!")
     }
@@ -76,8 +81,9 @@ impl Call {
     /// caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
-        // While a program of this mount holds a lock, or has lost one, `may_write` names the session for which it has
-        // checked the caller. Otherwise any session will do, so take the live one.
+        // `may_write` checks the caller, and gets `None` because `setxattr` comes through no open file. While a program
+        // of this mount holds a lock, or has lost one, that check holds only for the session that `may_write` returns.
+        // Otherwise any session will do, so take the live one.
         let session = match self.may_write(None).await.map_err(failed)?.session() {
             Some(session) => session,
             None => self.proxy().session(self.deadline).await.map_err(failed)?,
@@ -95,6 +101,7 @@ impl Call {
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let sender = self.sender().await?;
         let checks = transaction.checks.len();
+        // The empty vector is for the contents of writes. A transaction from this attribute has no writes.
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
             // `position` says which part has failed. It counts the checks first, and then the steps.
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),

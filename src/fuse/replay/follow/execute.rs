@@ -1,4 +1,9 @@
 //! Has the replay process execute the steps of a plan, and tells from their errors whether another plan may succeed.
+//!
+//! The kernel *raises* inotify events only for local system calls. So a child of the mount, the
+//! [*replay process*](crate::replay), repeats each change of another mount, and this mount answers without changing
+//! anything. A *plan* lists the *steps* for one change. Each step is a system call, with the names that the call must
+//! find. For example, another mount has removed `a`: the step is `unlink("a")`, with `a` shown as if it still existed.
 
 use super::follower::Follower;
 use crate::replay::calls::NOT_THE_MOUNT;
@@ -19,7 +24,7 @@ impl Follower {
     /// Have the replay process execute the steps, up to the first one that fails.
     pub(super) async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
         for ReplayStep { call, names } in steps {
-            // During the call, the process sees these names as they were before the change.
+            // During the call, the process sees these names as they were before the other mount's change.
             self.mounted.replay.show(names);
             let result = match self.process() {
                 Ok(process) => process.execute(&call).await,
@@ -28,6 +33,8 @@ impl Follower {
             // `Ok` has the error number of the system call, or 0 for a success.
             match result {
                 Ok(0) => {}
+                // Before each call, the process makes a special lookup that only this mount answers, so that it never
+                // changes another file system. That lookup has failed.
                 Ok(NOT_THE_MOUNT) => {
                     self.warn("the mount is no longer at its place, or cannot see the ids of processes");
                     return Err(Missed::ForGood);
@@ -39,6 +46,7 @@ impl Follower {
                 // Another file system is mounted there, or the file is being executed.
                 Ok(libc::EXDEV | libc::EBUSY | libc::ETXTBSY) => return Err(Missed::ForGood),
                 Ok(libc::ETIMEDOUT) => return Err(Missed::Unanswered),
+                // Any other error, such as `ENOENT`, is taken to mean that the plan no longer fits the tree.
                 Ok(_) => return Err(Missed::ForNow),
                 Err(why) => {
                     self.warn(&format!("the replay process has failed, and is started again: {why}"));
