@@ -1,8 +1,13 @@
 //! Decides whether and when a request may run: the limits on requests in flight, and the refusal of changes on a
 //! read-only mount.
 //!
+//! Two limits bound the mount's memory. One is on the requests in flight. The *event loop*, the thread that has read a
+//! request from the kernel, blocks until the request fits. The other is on the bytes that reads are fetching. A read
+//! waits for that one in its own task, and so does not block the event loop.
+//!
 //! With the mount option `notify`, a child of the mount, the *replay process*, repeats the changes of other mounts as
-//! system calls, so that the kernel raises inotify events. Its requests must change nothing.
+//! system calls, so that the kernel raises inotify events. Its requests must change nothing. But the kernel must let
+//! them through even on a read-only mount, so there the adapter has to refuse the changes of other programs itself.
 
 use super::shared::Adapter;
 use crate::abi::waiting;
@@ -30,6 +35,7 @@ impl Adapter {
     /// Block the event loop until a request with this amount of data fits into the limit of requests in flight. Fails
     /// at the deadline of the request, or if its caller is killed.
     pub(super) fn admit(&self, call: &Call, data_bytes: usize) -> Result<OwnedSemaphorePermit, Errno> {
+        // A request counts once, and once more for each `FUSE_REQUEST_DATA_BYTES` of the data that it holds.
         let permits = 1 + (data_bytes.min(BODY_BYTES_MAX) / FUSE_REQUEST_DATA_BYTES) as u32;
         if let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(permits) {
             return Ok(permit);
@@ -49,6 +55,7 @@ impl Adapter {
     /// writable for the replay process, so a program could make changes through a writable bind mount. The adapter
     /// refuses those, unless the original mount has been remounted as `rw`.
     pub fn is_read_only(&self) -> bool {
+        // `read_only_at` is the mount point, and is set only if the mount has both `ro` and `notify`.
         let Some(point) = &self.read_only_at else { return false };
         let is_own = |entry: &MountEntry| entry.path == *point && entry.device_numbers() == self.mounted.device;
         let is_remounted = table::mounts().into_iter().find(is_own).is_some_and(|entry| entry.has("rw"));

@@ -1,8 +1,9 @@
 //! Makes the mount in the kernel.
 //!
-//! keelfs makes the mount without fuser, and then passes it the open device, because the `mnt` module of fuser 0.21
-//! cannot set the file system type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the
-//! setuid program `fusermount3`.
+//! A FUSE mount is tied to an open descriptor of `/dev/fuse`, the *device*, which delivers the kernel's requests. The
+//! library fuser could mount by itself, but the `mnt` module of fuser 0.21 cannot set the file system type
+//! `fuse.keelfs` when it mounts as root. So keelfs makes the mount, and then passes the device to fuser. Root uses
+//! `mount(2)`. Other users need the setuid program `fusermount3`.
 
 use super::error::{DEVICE, FUSERMOUNT, MountError, refused, warn_without_effect};
 use super::flags::flags;
@@ -42,7 +43,8 @@ fn fuse_options(options: &MountOptions) -> String {
         words.push("allow_other");
     }
     if options.write_behind.is_some() {
-        // This option has no effect. It only makes write-behind visible in the kernel's table.
+        // The kernel's table of mounts, `/proc/mounts`, lists only options that the kernel knows. So one such option,
+        // with a value that has no effect, stands for `write-behind` there.
         words.push(WRITE_BEHIND_MARK);
     }
     words.join(",")
@@ -145,7 +147,8 @@ fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountEr
     }
 }
 
-/// Replace control characters and backslashes, which have a meaning in the kernel's table.
+/// Replace control characters and backslashes, which have a meaning in `/proc/mounts`. The `source` is the first column
+/// there.
 fn sanitized(source: &str) -> String {
     source.chars().map(|c| if c == '\\' || c.is_control() { '_' } else { c }).collect()
 }

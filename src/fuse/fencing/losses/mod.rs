@@ -18,7 +18,7 @@
 //! |---|---|
 //! | a *writer*: an older program that had changes in the queue | every change and every sync |
 //! | an older service or container in another cgroup than all writers | a sync of an inode with lost changes |
-//! | any other older program, as it may sync for a writer | a sync of such an inode, or of any directory |
+//! | any other older program, as it may sync for a writer | a sync of an inode with lost changes, or of any directory |
 //! | a worker of the kernel, as for a loop device | changes and syncs through an older open file with lost changes |
 //!
 //! [`rules`] applies this table, and [`callers`] finds the program of a caller. [`queue`] keeps track of the writers,

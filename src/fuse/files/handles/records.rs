@@ -1,4 +1,9 @@
 //! What the mount records about the inodes and handles that the kernel refers to.
+//!
+//! A *handle* is the number of an open file or directory. The kernel *knows* an inode from the first reply that returns
+//! the inode, until it sends `forget`. An inode that has lost its last name must not be deleted while a program uses
+//! it, but the cluster sees no such use. So the mount counts the opens and the replies for each inode, and tells the
+//! proxy which inodes are *in use*. The [parent module](super) has the rules.
 
 use crate::files::alias::Alias;
 use crate::files::overlay::Overlay;
@@ -21,12 +26,12 @@ pub struct Handles {
     /// The number of the next handle.
     pub(super) next: AtomicU64,
     pub(super) references: Mutex<HashMap<Ino, References>>,
-    /// The kernel forgets unused inodes on request.
+    /// Whether the mount can ask the kernel to forget the inodes that no program uses. That needs Linux 6.18.
     pub(super) forgets_on_request: AtomicBool,
     /// Each known inode takes memory of the mount, so the kernel should not know more than this. The same number limits
     /// the entries of `names`.
     pub(super) known_max: usize,
-    /// Notified when the kernel knows more than `known_max` inodes.
+    /// Notified when the kernel knows more than `known_max` inodes, so that the mount asks it to forget some.
     pub(super) crowded: Notify,
     pub(super) names: Mutex<LookedUpNames>,
     /// The listing of each open directory, by its handle.
@@ -45,7 +50,7 @@ pub struct Cursor {
     pub ahead: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The kernel may know one inode for so many bytes of the mount option `memory`.
+/// The mount option `memory`, divided by this, is the number of inodes that the kernel should know at most.
 const BYTES_PER_INODE: u64 = 2048;
 
 /// The names that the kernel has looked up, whether they exist or not. The kernel does not forget a directory while it
@@ -72,7 +77,7 @@ pub(super) struct References {
     /// It was changed through a handle, and no writable handle was closed since. The next such close is reported to the
     /// cluster, so that programs which watch the tree get an event.
     pub(super) is_written: bool,
-    /// The proxy counts it as in use.
+    /// The mount has told the proxy that the inode is in use, and must tell it when the use ends.
     pub(super) is_counted: bool,
     /// An inode in `.snapshots` is known to the kernel by another number, its alias. This is what that number stands
     /// for.

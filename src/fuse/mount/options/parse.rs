@@ -1,4 +1,8 @@
 //! Applies the text of mount options to the settings, and explains an invalid option.
+//!
+//! A line of fstab that was copied from another file system should work. So besides the options that it applies, the
+//! mount accepts [two more kinds](super::lists). An option is *ignored* if the mount already behaves as the option
+//! asks. It is *without effect* if the mount cannot do what it asks, and the mount then logs that once.
 
 use super::lists::{WITHOUT_EFFECT, has, is_ignored, is_known, key, known};
 use super::settings::{MountOptions, SnapshotAccess};
@@ -54,8 +58,9 @@ pub fn split(text: &str) -> Vec<String> {
 }
 
 impl MountOptions {
-    /// Apply options, of which a later one overrides an earlier one. But `nosuid` and `nodev` override `allow_suid` and
-    /// `allow_dev` wherever they stand, because mount(8) may change the order.
+    /// Apply options, of which a later one overrides an earlier one. The options `allow_*` are an exception, because
+    /// mount(8) may change the order: `nosuid` and `nodev` override `allow_suid` and `allow_dev` wherever they stand.
+    /// `noallow_other` overrides `allow_other` in the same way.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
         // `write-behind` contradicts `sync` and `dirsync`, so look for these before they are dropped as ignored. A
         // later `async` cancels `sync`. A missing option has the position `None`, which is less than any other.

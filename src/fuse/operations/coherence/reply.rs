@@ -1,14 +1,19 @@
-//! Prepares the kernel for an ordinary reply with attributes, as to a `stat` or a lookup. What precedes the reply
-//! depends on what has changed:
+//! Prepares the kernel for an ordinary reply with attributes, as to a `stat` or a lookup.
+//!
+//! The kernel decides much by its own [*copy*](super) of an inode's attributes. A reply updates the copy only when the
+//! calling thread runs again and *processes* the reply. And the kernel *discards* the reply if anything else has
+//! updated the copy since the request began. So the mount may first have to send *notifications*, messages without a
+//! request, which can drop cached pages and raise the size. The notifications for one reply are an *update*, and are
+//! sent under the inode's *update lock*. What the mount does depends on what has changed:
 //!
 //! * **The content has changed.** A notification drops the cached pages. The size rises only after the
 //!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
-//! * **An open file has grown.** A notification raises the size, and discards the replies with a smaller one. A closed
-//!   file needs this only during a *resize*: while a truncation or an allocation of this mount extends the file, `stat`
-//!   shows at most the size in the copy.
+//! * **The file has grown.** If the file is open, a notification raises the size, which also makes the kernel discard
+//!   the replies with a smaller one. A closed file usually needs none, because `stat` returns the size in the reply.
+//!   But while a truncation or an allocation of this mount extends the file, `stat` shows at most the size in the copy.
 //! * **The mode, owner or link count has changed**, or a file has shrunk and the caller neither seeks nor reads pages.
-//!   Only the reply can bring the new value. So that reply is *protected*: notifications and the replies to writes wait
-//!   until it is processed.
+//!   Only the reply can bring the new value. So that reply is *protected* from being discarded: notifications and the
+//!   replies to writes wait until it is processed.
 
 use super::update::POLL_PAUSE;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
@@ -19,7 +24,8 @@ use tokio::time::{sleep, sleep_until};
 
 enum Plan {
     Reply(PlannedReply),
-    /// An [unconditional](super::unconditional) reply to another thread could still bring a smaller size back.
+    /// Another thread has yet to process a reply with a smaller size. That reply is
+    /// [unconditional](super::unconditional): the kernel never discards it, so it would bring the smaller size back.
     WaitForUnconditional,
 }
 
@@ -38,7 +44,7 @@ impl Call {
     }
 
     /// Prepare the kernel for a reply with the attributes that this request has `found`. Returns the attributes to
-    /// reply with, which may be newer.
+    /// reply with, which may be newer. `purpose` says whether the caller is about to seek or to read.
     pub async fn prepare_reply(&self, found: Attributes, purpose: Purpose) -> Attributes {
         let inodes = self.inodes();
         let caller = self.caller();
@@ -72,6 +78,7 @@ impl Call {
         planned.attributes
     }
 
+    /// Whether the inode is a regular file that a program has open on this mount.
     pub fn is_open(&self, inode: &Attributes) -> bool {
         inode.kind == FileKind::File && self.handles().is_open(inode.ino)
     }
@@ -91,7 +98,11 @@ fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: P
     if let Some(update) = update {
         inode.note_update(update, caller);
     }
+    // The kernel will discard a reply that follows a notification, so `note_reply` must know whether there is one. It
+    // delays a protected reply while notifications, or replies to the writes of other threads, are in flight.
     let delay_until = inode.note_reply(caller, update.is_some());
+    // When another thread processes the reply to its unlink, the kernel subtracts one from the link count in the copy.
+    // If this reply brought the lower count first, the link would be subtracted twice.
     let unlinks_until = inode.replies.unlinking.until(caller);
     Plan::Reply(PlannedReply { attributes: inode.newest, update, not_before: delay_until.max(unlinks_until) })
 }

@@ -1,8 +1,12 @@
 //! Lowers the kernel's size of a file that has shrunk, before the caller seeks to its end or reads its pages.
 //!
-//! For example, another machine truncates a file from 200 to 100 bytes, and a program here calls `lseek(SEEK_END)`. The
-//! kernel may discard the reply with the size 100, and no notification lowers a size. So a thread of the mount, the
-//! [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
+//! For `lseek(SEEK_END)`, the kernel asks for the attributes, but then uses the size in its own [*copy*](super) of
+//! them. It discards the reply if anything else has updated the copy since the request began. The mount can raise the
+//! size by a notification, but only a reply can lower it.
+//!
+//! So after another machine has truncated a file from 200 to 100 bytes, `lseek` here could still return 200. To prevent
+//! that, the mount makes a *refresh* before it replies: a thread of the mount, the
+//! [refresher](crate::kernel_cache::refresher), calls `statx` on the file until the kernel has accepted a reply.
 
 use super::update::POLL_PAUSE;
 use crate::kernel_cache::inode::{Caller, KernelInode};
@@ -31,11 +35,14 @@ impl Call {
             return Ok(());
         };
 
-        // An unconditional reply to another thread would bring the larger size back after the refresh.
+        // The kernel never discards the reply to a change of attributes, such as `chmod`. If another thread has yet to
+        // process one with the larger size, that size would come back after the refresh.
         while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
             sleep(POLL_PAUSE).await;
         }
-        // The refresh would make the kernel discard the protected replies to other threads.
+        // A refresh updates the copy, so the kernel would discard the replies that other threads have yet to process.
+        // Wait for the *protected* ones, which bring a value that only a reply can bring, such as a new mode. Then take
+        // the lock for updates of the copy. There is no lock, and no copy, if the kernel does not know the inode.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
         // The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
         // discard the replies to the refresher, or raise the size again.
@@ -57,7 +64,8 @@ impl Call {
     }
 }
 
-/// Run a refresh that [`KernelInode::begin_refresh`] has begun, and record its outcome. Blocks.
+/// Run a refresh that [`KernelInode::begin_refresh`] has begun, and record its outcome. Blocks. `drops_pages`: the
+/// file's cached pages are outdated, so all of them, from offset 0, must be dropped first.
 fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, drops_pages: bool, caller: Caller) {
     if drops_pages {
         mounted.kernel.notifier().drop_pages(ino, 0);

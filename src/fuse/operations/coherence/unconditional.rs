@@ -1,8 +1,17 @@
 //! Prepares the kernel for the reply to a change of attributes, such as `chmod` or `truncate`.
 //!
-//! Such a reply is *unconditional*: the kernel never discards it, however old its size is. For example, a file grows
-//! from 100 to 200 bytes while the reply to a `chmod` is unprocessed. That reply would bring the size 100 back. So the
-//! mount records it, and replies with a larger size wait until it is processed.
+//! The kernel keeps a [copy](super) of an inode's attributes. A reply updates the copy only when the calling thread
+//! runs again and *processes* the reply. The kernel discards an ordinary reply if the copy was updated after the
+//! request began. But the reply to a change of attributes is *unconditional*: it is accepted, however old it is:
+//!
+//! 1. Thread A gets the reply to its `chmod`, with the size 100, but does not run yet.
+//! 2. The file grows, and a reply to thread B brings the size 200.
+//! 3. A processes its reply, and the copy has the size 100 again.
+//!
+//! So the mount records the reply of step 1, and that of step 2 waits until A has had time to process it.
+//!
+//! The mount can also raise the size in the copy by a *notification*, a message without a request. The notifications
+//! that precede one reply are an *update*. A request holds the inode's *update lock* while it sends them.
 
 use super::update::POLL_PAUSE;
 use crate::operations::call::Call;
@@ -15,14 +24,18 @@ use tokio::time::sleep;
 const EXTEND_TIME: Duration = Duration::from_millis(200);
 
 impl Call {
-    /// Prepare the kernel for the unconditional reply to a change of attributes. Returns the attributes to reply with.
-    /// `time`: how long the thread is given to process the reply.
+    /// Prepare the kernel for the unconditional reply to a change of attributes. Returns the attributes to reply with:
+    /// the newest that the mount has seen, which may be newer than those that this request has `found`.
+    ///
+    /// The kernel does not report when the caller has processed the reply. The mount assumes that it takes `time`.
     pub async fn before_unconditional_reply(&self, found: Attributes, time: Duration) -> Attributes {
         let inodes = self.inodes();
         let caller = self.caller();
         let is_open = self.is_open(&found);
 
         let update_lock = inodes.note_attributes_then(&found, |inode| inode.lock.clone());
+        // Some values, such as a new mode, reach the copy only by a reply. Such replies to other threads are
+        // *protected*: they go first, or this request's notifications and reply would make the kernel discard them.
         self.wait_for_protected(found.ino).await;
         let guard = update_lock.lock_owned().await;
         let (newest, update) = inodes.note_attributes_then(&found, |inode| {

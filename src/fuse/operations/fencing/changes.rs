@@ -1,5 +1,9 @@
 //! Checks each change against the lost locks, and binds the change to a session.
 //!
+//! A lock ends with the mount's session, as after a partition, but its *holder* keeps running. The lock is then *lost*,
+//! and another machine may take it. So the holder is [*fenced*](super): its changes fail. The mount goes on in a new
+//! session. The session that is open now is the *live* one.
+//!
 //! Programs often lock one file and change others, such as `db.lock` and `db`. So a change of any file may rely on a
 //! lock, and the session of that lock may end while the change is on its way. Therefore, while any program of this
 //! mount holds a lock, a change takes these steps:
@@ -86,15 +90,18 @@ impl Call {
 
     /// Check that the caller may make a change, and return in which session. `through`: the open file that it uses.
     ///
-    /// If this mount uses write-behind, the proxy checks whether the caller has lost queued changes. A check here would
-    /// be too early, because the loss can still happen while the new change waits in the queue.
+    /// A caller is also fenced if write-behind has lost its queued changes. This function checks the losses that the
+    /// mount has *inherited* from an earlier mount at the same path. If this mount uses write-behind itself, the proxy
+    /// checks all losses instead, because a loss can still happen while the new change waits in the queue.
     pub(in crate::operations) async fn may_write(&self, through: Option<OpenHandle>) -> Result<Permit, Failure> {
         let fencing = &self.mounted.fencing;
         self.check_inherited_losses().await?;
 
-        // A handle with locks may make changes only in the session of those locks.
         if let Some(OpenHandle { ino, handle }) = through {
+            // A thread of the kernel, as for a loop device, belongs to no program. It is fenced by its handle instead,
+            // if write-behind has lost changes of the file since the handle was opened.
             self.check_kernel_worker(ino, handle).await.or(Err(FENCED))?;
+            // A handle with locks may make changes only in the session of those locks.
             if let Some(session) = self.session_of_locks(ino, handle).await? {
                 // The locks of this handle are valid, but the caller may have lost a lock on another file.
                 self.check_no_lost_lock(session, Some(ino)).await?;

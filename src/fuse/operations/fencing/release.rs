@@ -1,4 +1,9 @@
 //! Removes what the mount has recorded about a handle for fencing, when the handle is closed for the last time.
+//!
+//! A program that has lost a lock is [*fenced*](super): the mount refuses its changes. That includes the *write-back*,
+//! in which the kernel sends the pages that the program has changed through a mapping. To know what to refuse, the
+//! mount records each *holder*, a process that relies on a lock, and who uses each *handle*, an open file. The kernel
+//! sends the request `release` when no descriptor or mapping uses a handle any more.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;
@@ -23,7 +28,7 @@ impl Mounted {
     fn clear_write_back_error(&self, ino: Ino) {
         let notifier = self.kernel.notifier().clone();
         self.runtime.spawn_blocking(move || {
-            // The kernel does not forget an inode that it still uses.
+            // The kernel does not forget an inode that it still uses, so let it finish the release first.
             std::thread::sleep(RELEASE_TIME);
             notifier.prune(&[ino]);
         });

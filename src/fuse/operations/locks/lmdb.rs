@@ -1,9 +1,15 @@
-//! Keeps LMDB from trusting an [index](crate::locks::indexes) that another mount has set up.
+//! Keeps the database library LMDB from trusting an index that another mount has set up.
 //!
-//! LMDB first tries an exclusive lock. If that fails, LMDB concludes that another process has set up the index, waits
-//! for a shared lock, and then trusts the index. But if that process runs on another mount, its stores into the mapped
-//! index may never have been written back. So if the exclusive lock has failed because of another mount, the wait for
-//! the shared lock must fail too.
+//! The [*index*](crate::locks::indexes) is a file, such as `lock.mdb`, that LMDB's processes share as mapped memory.
+//! Mappings are not coherent between mounts. So while programs of a mount hold locks on an index, the mount holds a
+//! lock of its own, the *claim*, which excludes the programs of all other mounts. For LMDB, that is not enough:
+//!
+//! 1. A program tries an exclusive lock on the first byte of the index. That fails: another mount has the claim.
+//! 2. The program concludes that another process has set up the index, and waits for a shared lock.
+//! 3. The other mount's machine fails, before the mapped index is written back.
+//! 4. The program gets the shared lock, and trusts an outdated index.
+//!
+//! So the mount records the *conflict* of step 1, and lets the wait of step 2 fail.
 
 use super::request::LockRequest;
 use crate::abi::waiting::Signal;
@@ -20,11 +26,12 @@ impl Call {
         let had_conflict = locks.indexes().take_lmdb_conflict(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
-                // LMDB begins with this request, so from now on the file counts as an index and needs a claim.
+                // Other programs use such names too, but LMDB begins with this request. So only from now on does the
+                // file count as an index, whose locks need a claim.
                 locks.indexes().recognize(ino);
                 let acquired = self.acquire(request, signal).await;
-                // A program of this mount that held the lock would hold it under the mount's claim. So a failure
-                // without a claim counts as a conflict with another mount.
+                // If the lock's holder were a program of this mount, this mount would have the claim. So a failure
+                // without the claim counts as a conflict with another mount.
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     // LMDB's wait for the shared lock follows at once. The record expires in case no such wait comes.
                     let until = Instant::now() + self.mounted.options.timeout;

@@ -1,12 +1,14 @@
 //! Sends a lock command, and saves the log entries of programs that poll a lock.
 //!
-//! A refused command costs a log entry too, and a standby program may ask for a lock for ever. So after many refusals a
-//! lock counts as *polled*, and each request for it begins with a query. The query is linearizable, so it refuses only
-//! what the command would refuse. It also has the command's side effect: the cluster extends the session of a silent
-//! mount only until another client asks for one of its locks (*courtesy* in docs/architecture-features.md).
+//! A standby program may try a lock for ever, and even a refused command costs a log entry. So after many refusals a
+//! lock counts as *polled*: each try begins with a query, and the command is sent only if that finds no conflict.
 //!
-//! A lock no longer counts as polled once it was found free. Its holder may lock again right after each unlock. A
-//! command alone can arrive in between, but a command that first waits for a query would always come too late.
+//! Leaving the command out changes nothing. The query is linearizable, so it finds only conflicts that would refuse the
+//! command. And if the holder's mount has gone silent, the cluster extends that mount's session only until another
+//! client asks for the lock (*courtesy* in docs/architecture-features.md). The query counts as asking too.
+//!
+//! A lock no longer counts as polled once it was found free, because its holder may lock again right after each unlock.
+//! A command that is sent at once can arrive in that short gap, but one that follows a query would always be too late.
 
 use crate::locks::WantedLock;
 use crate::mounted::Mounted;
@@ -37,8 +39,10 @@ impl Mounted {
                 Ok(_) => self.locks.note_free(lock),
                 // The query has told nothing about the lock, so let the command decide.
                 Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
+                // The query has timed out waiting for a delegated inode, or for earlier changes of this mount.
+                // The command has the same deadline, so no time is left for it.
                 Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
-                // No command was sent, so the lock must not count as perhaps held.
+                // `Unknown` would tell the caller that it may have got the lock. But no command was sent.
                 Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),
             }
         }

@@ -1,4 +1,9 @@
 //! The part of a reply that returns an inode to the kernel, after a lookup or after the creation of a name.
+//!
+//! With each such reply, the kernel takes a *reference* to the inode, and keeps it until it sends `forget`. Meanwhile a
+//! program may use the inode without opening it, for example as its working directory. So the mount
+//! [counts the references](crate::files::handles), to keep the cluster from deleting an inode that has lost its last
+//! name but is still in use.
 
 use crate::files::handles::LookupGuard;
 use crate::kernel_cache::inode::{Caller, Purpose};
@@ -29,7 +34,8 @@ impl Call {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.handles().count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
         Ok(Entry {
-            // The purpose is known only if the kernel asks for the attributes of an open file, to seek or to read.
+            // `prepare_reply` keeps the kernel's own copy of the attributes current, and may return newer ones. The
+            // `Purpose` says whether the caller is about to seek or to read, which is known only for an open file.
             attributes: self.prepare_reply(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
@@ -41,6 +47,8 @@ impl Call {
     /// The reply to a change that has created this name.
     pub(super) async fn new_entry(&self, location: &Location, attributes: Attributes) -> Result<Entry, Errno> {
         let entry = self.entry(attributes).await?;
+        // The kernel may have cached that the name does not exist, and this reply replaces that. So end the mount's
+        // records of the cached name, its *grants*. Only a rename moves them to another name.
         self.update_name_grants(&[ChangedName { at: location, moves_to: None }]).await;
         Ok(entry)
     }

@@ -1,7 +1,12 @@
 //! Looks up a name in a directory, and decides what the kernel may cache of the result.
 //!
 //! Most lookups become the query `Lookup`. The exceptions are `.` and `..`, and the directory `.snapshots` with all
-//! that is in it.
+//! that is in it. The mount makes that directory up, and the kernel knows it and its contents by made-up inode numbers,
+//! called [*aliases*](crate::files::alias).
+//!
+//! The kernel may cache two things of a reply: the inode's attributes, and the name itself, or that the name does not
+//! exist. The mount cannot make the kernel drop a name, so it must know when each name expires. It therefore records a
+//! [*grant*](crate::operations::paths) for each name that the kernel may cache.
 
 use super::entry::Entry;
 use crate::abi::translate;
@@ -29,13 +34,15 @@ impl Call {
         self.entry(found).await.map(Some)
     }
 
+    /// Look up any name other than `.` and `..`. The result is that of [`Call::lookup`].
     async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
         let name = at.name.clone();
+        // The kernel has checked the caller's right to search the directory, but perhaps by outdated permissions.
         self.check_lookup(at.parent).await?;
-        // The directory `.snapshots` is made up by the mount, so the kernel knows it, and all that is in it, by made-up
-        // numbers: *aliases*. A program may still have that `.snapshots` open after a real directory of the same name
-        // has been created. Its lookups then go to the real directory, if the caller is root or the owner of that
-        // directory, and may write to it. Other callers get `ESTALE`.
+
+        // If the parent is an alias, the lookup is answered from the snapshots, with one exception. A program may still
+        // have the made-up `.snapshots` open after a real directory of that name has been created. The lookup then goes
+        // to the real directory, or fails with `ESTALE` unless the caller is root or its owner, and may write to it.
         let parent = match self.handles().alias(at.parent) {
             None => at.parent,
             Some(alias) => match Box::pin(self.real_directory(alias)).await? {
@@ -62,9 +69,11 @@ impl Call {
         self.note_name_for_locks(found.ino, &at);
         let entry = self.entry(found).await?;
         let may_cache_name = self.try_grant_name(at, Some(&found)).await;
-        // The cache time of a name begins only when the caller runs again and processes this reply, and the mount must
-        // learn that moment. If the caller's process has several threads, `/proc` may not show it, and the only sure
-        // sign is the caller's next request. Without cached attributes, the caller must send one to continue its path.
+        // The cache time of a name begins only when the caller runs again and processes this reply. To know when the
+        // name expires, the mount must learn that moment. If the caller's process has several threads, `/proc` may not
+        // show it, and the only sure sign is the caller's next request. The mount forces that request by not letting
+        // the kernel cache the attributes, which the caller needs to continue its path. An `Entry` without a `query`
+        // has that effect.
         let may_cache_attributes = !(may_cache_name && self.has_several_threads());
         Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
     }

@@ -1,5 +1,9 @@
-//! `unlink` and `rmdir`: find the inode at the name, check the caller's right to remove it, and send a command that
-//! expects this inode. If the cluster refuses the command as `Raced`, begin again.
+//! `unlink` and `rmdir`: find the inode at the name, check the caller's right to remove it, and send the command.
+//!
+//! In a sticky directory, that right depends on the inode at the name, and another mount may replace the inode after
+//! the check. So the command contains the inode that the mount has seen, and the cluster refuses it as `Raced` if the
+//! name has another by then. That makes it [safe](super) for the first try to use the *nearest* state, that of the
+//! connected node, which may be stale. After `Raced`, the removal begins again with a linearizable lookup.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate;
@@ -33,6 +37,8 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
+                    // The kernel drops its cached name itself. So end the mount's records of that name, its *grants*.
+                    // Only a rename moves them to another name.
                     self.update_name_grants(&[ChangedName { at: &location, moves_to: None }]).await;
                     return Ok(());
                 }
@@ -40,8 +46,8 @@ impl Call {
         }
     }
 
-    /// The inode at a name that a change is about to use. If the nearest state does not have the name, it is looked up
-    /// linearizably.
+    /// The inode at a name that a change is about to use. If the nearest state lacks the name, another mount may just
+    /// have created it, so it is then looked up linearizably.
     pub(super) async fn find(&self, location: &Location, freshness: Freshness) -> Result<Attributes, Errno> {
         if freshness == Freshness::Nearest
             && let Some(found) = self.find_nearest(location).await
@@ -51,6 +57,7 @@ impl Call {
         self.ask_for_change(ask::lookup(location.parent, location.name.clone())).await
     }
 
+    /// The inode at a name in the nearest state. `None`: that state lacks the name, or the query has failed.
     pub(super) async fn find_nearest(&self, location: &Location) -> Option<Attributes> {
         let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let answer = self.proxy().peek(query, self.deadline).await.ok()?;

@@ -1,5 +1,9 @@
-//! `rename`. As [a removal](super::remove) does, the command contains the inodes that the mount has seen, here at both
-//! names. If the cluster refuses the command as `Raced`, the rename begins again.
+//! `rename`: find the inodes at both names, check the caller's right to remove them, and send the command.
+//!
+//! In a sticky directory, that right depends on the inode at the name, and another mount may replace the inode after
+//! the check. So the command contains the inodes that the mount has seen, and the cluster refuses it as `Raced` if the
+//! names have others by then. That makes it [safe](super) for the first try to use the *nearest* state, that of the
+//! connected node, which may be stale. After `Raced`, the rename begins again with linearizable lookups.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::RenameOptions;
@@ -9,7 +13,8 @@ use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Command, Ino, Location, Refusal, RenameMode};
 use keelfs_proxy::{Failure, Freshness};
 
-/// The FUSE node ids by which the kernel knows the two parent directories of a rename.
+/// The FUSE node ids by which the kernel knows the two parent directories of a rename. They can differ from the inode
+/// numbers, because the kernel may know a moved directory under [several ids](crate::kernel_cache::directory_nodes).
 #[derive(Clone, Copy)]
 pub struct RenameNodes {
     pub from: INodeNo,
@@ -81,9 +86,10 @@ impl Call {
         match (options.mode, freshness) {
             (RenameMode::NoReplace, _) => Ok(None),
             (RenameMode::Exchange, _) => self.find(to, freshness).await.map(Some),
-            // Here `no_replace` means `RENAME_WHITEOUT` with `RENAME_NOREPLACE`, which no `RenameMode` expresses. So
-            // the first try (`Nearest`) expects a free name. If the name exists, the cluster refuses the command as
-            // `Raced`, and the second try fails with `EEXIST` in the last arm.
+            // `RenameMode` cannot express `RENAME_WHITEOUT` together with `RENAME_NOREPLACE`. That pair arrives as
+            // `Whiteout` with `no_replace`, and the mount enforces the second flag itself. The first try (`Nearest`)
+            // expects a free name. If the name exists, the cluster refuses the command as `Raced`, and the second try
+            // fails with `EEXIST` in the last arm.
             (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => Ok(None),
             (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => Ok(self.find_nearest(to).await),
             (RenameMode::Replace | RenameMode::Whiteout, _) => match self.find(to, freshness).await {
@@ -108,6 +114,8 @@ impl Call {
         if let Some(other) = exchanged {
             self.note_rename(other, from, RenameNodes { from: nodes.to, to: nodes.from });
         }
+        // The kernel moves its cached names itself, with their remaining cache time. The mount's records of those
+        // names, the *grants*, must follow. Except in an exchange, the grants of the target do not move, but end.
         let source = ChangedName { at: from, moves_to: Some(to) };
         let target = ChangedName { at: to, moves_to: exchanged.is_some().then_some(from) };
         self.update_name_grants(&[source, target]).await;
@@ -116,9 +124,11 @@ impl Call {
     /// Update the mount's records of an inode that has moved to the name `to`.
     fn note_rename(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
+        // For a while after a move, the kernel may not cache the inode's name.
         self.inodes().with(ino, |inode| inode.note_move());
+        // The mount removes a draft of `keelfs update --rename` at its close, unless the draft has been renamed.
         self.mounted.files.drafts().note_rename(ino);
-        // A program may open the new name without a lookup.
+        // Some files of databases are recognized by their names, and a program may open the new name without a lookup.
         self.note_name_for_locks(ino, to);
     }
 }

@@ -1,7 +1,12 @@
 //! Decides whether the kernel may cache the result of a lookup, and if so, records the grant.
 //!
-//! A name gets a grant only if the mount will hear of each change of the name, and can learn when the caller has
-//! processed the reply.
+//! The kernel may cache a name for 40 ms, and the mount cannot make it drop the name earlier. So the mount records each
+//! cached name as a [*grant*](super), and keeps the kernel from using the name after a change, until it has expired.
+//!
+//! The 40 ms begin only when the caller runs again and *processes* the reply. A *late* reply is one that is not yet
+//! processed. The kernel does not report the processing. The mount takes it as proved once the caller has sent another
+//! request, has gone to sleep, or has run in user mode. So a name gets a grant only if the mount will hear of each
+//! change of the name, and can rely on such a proof.
 
 use crate::kernel_cache::names::{CachedName, CachedNames};
 use crate::operations::call::Call;
@@ -11,14 +16,15 @@ use std::time::Instant;
 
 impl Call {
     /// Prepare the reply to a lookup, and try to record a grant for its result. Returns whether the name has got the
-    /// grant, so that the kernel may cache it.
+    /// grant, so that the kernel may cache it. `found` is `None` if the name does not exist, which can be cached too.
     pub async fn try_grant_name(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
-        // Ask before `note_lookup` below, after which the lookup no longer seems to be the first.
+        // The answer depends on whether this is the inode's first lookup, so get it before the lookup is recorded.
         let may_sleep = found.is_some_and(|found| self.may_sleep_on_reply(found));
 
-        // A name is cached only if it is stable. The inode must have no other name, through which it could change
-        // without putting this name in doubt. And it must not have moved lately, or a late reply could move it back.
+        // A name is cached only if it is *stable*, which means two things. The inode has no other name: the mount would
+        // not know that a change through that name concerns this one. And the inode has not moved lately: a late reply
+        // for a directory's former name makes the kernel move the directory back to that name.
         if let Some(found) = found {
             let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
             if !has_stable_name {
@@ -30,6 +36,7 @@ impl Call {
         }
 
         let name = CachedName { at, found: found.map(|found| found.ino) };
+        // The policy wants only names that are in repeated use, and that other clients are unlikely to change.
         let is_wanted = names.policy().note_lookup(&name, Instant::now());
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;

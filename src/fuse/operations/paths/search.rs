@@ -1,7 +1,11 @@
 //! Delays the reply with a directory's attributes while a cached name in that directory may be wrong.
 //!
+//! The kernel may cache a name for 40 ms. The mount records that permission as a [*grant*](super), and cannot revoke
+//! it. A name is *in doubt* once the mount has heard of a change that touches it. Before the kernel uses a cached name,
+//! it checks the permission to search the directory, and while a name is in doubt it must ask the mount for that.
+//!
 //! For example, another mount has just replaced `etc/app.conf`. To resolve that path, the kernel first asks for the
-//! attributes of `etc`. It gets them when the old name has expired, and so looks the name up again.
+//! attributes of `etc`. The mount replies only when the old name has expired, so the kernel looks the name up again.
 
 use crate::kernel_cache::names::{CachedNames, GrantId};
 use crate::operations::call::Call;
@@ -11,6 +15,7 @@ impl Call {
     /// Before a reply with the attributes of a directory, wait until the kernel has no outdated name in it. The kernel
     /// continues to resolve a path only after this reply.
     pub async fn wait_until_names_are_current(&self, parent: &Attributes) {
+        // On some mounts, the kernel caches no names at all.
         let Some(names) = self.mounted.kernel.names() else { return };
         if parent.kind != FileKind::Directory {
             return;
@@ -20,11 +25,12 @@ impl Call {
         let kernel_has_permissions = self.inodes().note_attributes_then(parent, |inode| inode.has_known_permissions());
         let has_lease = self.proxy().has_lease();
 
-        // If the directory has new permissions, the kernel may discard this reply, and permit a search by the old ones.
-        // So the mount checks each lookup again. But a cached name causes no lookup, so all names must expire first.
+        // If the directory has new permissions, the kernel may permit a search by the old ones: it discards this reply
+        // if anything else updates its attributes first. The mount makes up for that by repeating the permission check
+        // at each lookup. But a cached name causes no lookup, so all names must expire first.
         if !kernel_has_permissions {
             let all = names.grants().in_directory(parent.ino);
-            // Such futures are boxed in this module, because most requests do not need them.
+            // The waits are boxed to keep the future of each request small, because most requests do not wait.
             return Box::pin(names.wait_until_ended(all)).await;
         }
 
@@ -36,7 +42,7 @@ impl Call {
         }
     }
 
-    /// Wait until each of these names has proved right, or its grant has ended.
+    /// Wait until each name in doubt has expired, or a new lookup has shown that what the kernel caches is still right.
     async fn wait_until_right_or_ended(&self, names: &CachedNames, doubted: Vec<GrantId>) {
         let check_each = async {
             for id in &doubted {

@@ -1,4 +1,11 @@
 //! Looks up `.snapshots` and the names below it, and decides who may see them.
+//!
+//! The mount [makes up](super) a directory `.snapshots` in each directory: `docs/.snapshots/monday/report` is the file
+//! `docs/report` in the snapshot `monday`. The inodes outside of snapshots are *live*.
+//!
+//! The kernel knows `.snapshots` and all that is in it by made-up numbers, each the hash of an [`Alias`]. An alias has
+//! two parts: the cluster's inode `ino`, and the live directory whose `.snapshots` was entered, here `docs`. For
+//! `.snapshots` itself, `ino` is that live directory too.
 
 use super::attributes::{for_kernel, is_hidden};
 use crate::callers::intent;
@@ -55,10 +62,12 @@ impl Call {
         } else {
             typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
         };
+        // The kernel gets the alias's number, and no set-ID bits except on directories. Devices are hidden.
         let attributes = for_kernel(parent, found);
         if is_hidden(&attributes) {
             return Err(Errno::ENOENT);
         }
+        // The inode is reached through the same `.snapshots` as its parent.
         let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
         // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` permits that by having a
         // query. For an alias the cache time is fixed, so any query will do, even one that was not run above.

@@ -1,5 +1,11 @@
-//! `getxattr` and `listxattr`. `ls -l` of the directory above the mount calls them on the mount's root. So the mount
-//! remembers those answers, and repeats them during an outage.
+//! `getxattr` and `listxattr`, which must answer for the mount's root even during an outage.
+//!
+//! With the mount option `hard`, calls [wait](super) during an *outage*, while the majority is lost. But `ls -l` of the
+//! directory above the mount must not hang, and it reads extended attributes of the mount's root. So the mount
+//! remembers those answers, and repeats these *last known* answers during an outage.
+//!
+//! The kernel checks permissions by last known answers too, although another mount may have revoked a permission since.
+//! So a caller that gets one is marked as [*unchecked*](super::unchecked), and the mount checks it again later.
 
 use super::unchecked::NoSpaceForMark;
 use crate::callers::rights::READ;
@@ -20,8 +26,8 @@ pub(super) const REMEMBERED_XATTRS: [&str; 3] = [ACCESS_LIST, "system.posix_acl_
 impl Call {
     pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
-        // Reading `user.*` needs the permission to read the inode, which the kernel may have checked with old
-        // attributes.
+        // Reading `user.*` needs the permission to read the inode. If the caller is marked as unchecked, remove the
+        // mark, and repeat the kernel's check with the current permissions.
         if name.as_bytes().starts_with(b"user.") {
             let is_unchecked = self.take_unchecked(ino);
             if is_unchecked {
@@ -41,6 +47,7 @@ impl Call {
     /// Read an attribute or the list of names. For the root, the answer is remembered, and repeated during an outage.
     async fn remembered_xattr(&self, inode: INodeNo, asked: RootXattr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
+        // `mounted.outage` tracks outages and keeps the last known answers. It exists only with the option `hard`.
         let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT) else {
             return self.current_xattr(ino, asked).await;
         };
@@ -51,6 +58,8 @@ impl Call {
             outage.note_root_xattr(asked, &answer);
             Ok(answer)
         };
+        // If this returns `None`, the call keeps waiting for the current answer. That happens if no answer is
+        // remembered, or if the mount has no space to mark one more caller as unchecked.
         let last_known = async |outage: &Outage| {
             let answer = outage.last_root_xattr(asked)?;
             match self.mark_unchecked(outage, ino) {

@@ -11,15 +11,17 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 impl Call {
-    /// Read an attribute.
+    /// Read an extended attribute. Every value for the kernel must come from here, where reads of ACLs are counted.
     ///
-    /// The kernel caches each ACL that it reads, and the mount must then be stricter about letting it cache the inode's
-    /// attributes. So this counts the reads of ACLs, and every value for the kernel must come from here.
+    /// The kernel caches each ACL that it reads for as long as it caches the inode's attributes, such as the mode. None
+    /// of those attributes shows whether the ACL is still current. So once the kernel may have an ACL, the mount is
+    /// stricter about letting it cache them.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {
             self.inodes().with(ino, |inode| inode.begin_acl_read());
         }
+        // `full_name` turns the short form `keelfs.*` into `user.keelfs.*`, and leaves other names as they are.
         let value = self.ask(ask::xattr(ino, full_name(name))).await;
         // The read was counted before its result was known. If it returns no ACL, take it out of the count again.
         if is_acl && value.is_err() {
@@ -31,6 +33,8 @@ impl Call {
     /// The names that the caller gets in a list, each followed by NUL. As on other file systems, `trusted.*` is listed
     /// only for callers who may read it, because programs that copy files fail if they cannot read a listed attribute.
     pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
+        // Nightly backups keep their records in attributes of the root. No caller gets those names, because `rsync -X`
+        // deletes each listed attribute of its destination that its source lacks.
         let names = without(NIGHTLY_PREFIX, stored);
         let public = without(b"trusted.", &names);
         // Ask for the caller's capabilities only if the list has a `trusted.*` name. That question is slow, and `ls -l`

@@ -1,10 +1,14 @@
-//! Raises an event. The replay process repeats the change as a system call, and the mount answers that call without
-//! changing anything. The [`Planner`](crate::replay::plan::Planner) chooses the calls for each event.
+//! Raises an event: makes the kernel tell the programs that use inotify, the *watchers*, of another mount's change.
 //!
-//! So that a call succeeds, the process may be shown something else at a name than is there now: an earlier inode,
-//! nothing, or a *placeholder*, which is an inode that exists only in the kernel. The kernel then drops the name's
-//! present inode from its cache. That can disturb programs: a file system that is mounted at the name is unmounted, and
-//! an open file appears as deleted in `/proc`.
+//! The kernel does that only for local system calls. So a child of the mount, the [replay process](crate::replay),
+//! repeats the change as system calls, which the mount answers without changing anything. The
+//! [`Planner`](crate::replay::plan::Planner) chooses the calls for each event, its *plan*. If an event could not be
+//! raised, the mount records a *gap*. It later makes up for that with a *rescan*, which tells watchers to look again.
+//!
+//! So that a call succeeds, the replay process may be shown something else at a name than is there now: an earlier
+//! inode, nothing, or a *placeholder*, which is an inode that exists only in the kernel. The kernel then drops the
+//! name's present inode from its cache. That can disturb programs: a file system that is mounted at the name is
+//! unmounted, and an open file appears as deleted in `/proc`.
 
 use super::execute::Missed;
 use super::follower::Follower;
@@ -18,7 +22,10 @@ use std::time::{Duration, Instant};
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(1);
 
 impl Follower {
-    /// Raise an event, or what replaces it if it is part of a restore. `false`: watchers may have missed it.
+    /// Raise an event. `false`: watchers may have missed it.
+    ///
+    /// `keelfs restore` builds a tree in a hidden directory, and then moves it into place. Its events are first
+    /// [translated](crate::replay::restores), so that watchers see the old entries removed and the new ones created.
     pub(super) async fn translate_and_replay(&mut self, event: &Event, is_late: bool) -> bool {
         match self.restores.translate(event) {
             Translation::Nothing => true,
@@ -31,7 +38,10 @@ impl Follower {
         }
     }
 
-    /// Raise the deferred closes of the files that are no longer open here.
+    /// Raise the deferred events whose files are no longer open on this mount.
+    ///
+    /// The close of an executable file is replayed on a placeholder, because nobody could execute the real file while
+    /// it is open for writing. That would disturb a program here that has the file open, so the event is *deferred*.
     pub(super) async fn replay_deferred(&mut self) {
         let handles = self.mounted.files.handles();
         let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
@@ -63,9 +73,9 @@ impl Follower {
             return true;
         }
 
-        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. The last plan
-        // unlinks and moves only placeholders, and no inodes of the tree. After `Missed::ForGood`, the event counts as
-        // done, and makes no gap.
+        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. To depend less
+        // on the tree, the last plan unlinks and moves only placeholders. The third kind of failure, `Missed::ForGood`,
+        // means that this mount cannot raise the event at all. The event then counts as done, and makes no gap.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             let executed = self.execute(steps).await;

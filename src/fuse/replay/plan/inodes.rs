@@ -1,4 +1,12 @@
 //! The steps for an event that changes no name: a write, a close, or a change of attributes.
+//!
+//! An *event* reports a change that another mount has made. So that inotify's *watchers* learn of it, a child of the
+//! mount *replays* the event: it makes a system call that raises the same inotify event, and that changes nothing. A
+//! [*step*](super) is such a call, with the inode that the child is *shown* at the name during the call.
+//!
+//! That is usually the *present* inode, which has the name now. But it can be a *placeholder*, an inode that is not in
+//! the tree. The kernel then drops the present inode at that name from its cache: a file that is open there appears as
+//! deleted in `/proc`, and a file system that is mounted there is unmounted.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
@@ -44,7 +52,8 @@ impl Planner<'_> {
         }
 
         // If the call has not reached the event's inode, the watchers of that inode need a second call, at its present
-        // path. A close gets none, because that call would open the real file for writing.
+        // path. A close gets none, because that call would open the real file for writing. Nor does an inode that the
+        // kernel does not know: the kernel never forgets a watched inode, so nobody watches this one.
         let needs_second_call = shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino);
         if needs_second_call
             && let Some(path) = self.path_of(event.ino).await?
@@ -63,6 +72,7 @@ fn call_for_inode(event: &Event, path: Vec<u8>, found: Option<Attributes>) -> Op
         EventKind::Close if found.is_some_and(|found| found.kind != FileKind::File) => None,
         EventKind::Close => Some(Syscall::Close(path)),
         EventKind::Attributes => Some(Syscall::Touch(path)),
+        // A write, or a `Rescan`, which says that anything may have changed. `event.file` is the kind of the inode.
         _ => Some(look_again(path, found.map_or(event.file, |found| found.kind))),
     }
 }

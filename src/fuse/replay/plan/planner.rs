@@ -1,6 +1,12 @@
 //! What a plan needs to know about the present tree: where an event's names are now, and who may be using them.
 //!
-//! An inode is *known* if the kernel has it in its cache.
+//! An *event* reports a change that another mount has made. A [*plan*](super) lists the system calls with which a child
+//! of the mount, the *replay process*, repeats that change, so that the kernel raises inotify events. The event has a
+//! [`Site`], which says where a name was at the time of the change. But the calls run later: after `d/a` was removed,
+//! `d` may have been renamed or removed too, or `a` may exist again.
+//!
+//! The mount can *show* the replay process any inode at a name, even a *placeholder*, an inode that is not in the tree.
+//! An inode is *known* if the kernel has it in its cache. Only a known inode can be watched or in use.
 
 use super::steps::EventName;
 use crate::callers::replay::ShownName;
@@ -45,8 +51,9 @@ impl Planner<'_> {
             return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
         }
 
-        // The directory has no path in the mount any more, so show it under a made-up name in the root. The inode
-        // number makes that name unique.
+        // The directory has no path in the mount any more, so show it under a made-up name in the root: `PROBE`, which
+        // is `.keelfs-replay`, and the inode number, which makes the name unique. If the kernel does not know the
+        // directory, nobody watches it, and a placeholder will do.
         let made_up = format!("{PROBE}-{}", parent.0);
         let is_directory = true;
         let shown_parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(is_directory) };
@@ -68,7 +75,8 @@ impl Planner<'_> {
         if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }
     }
 
-    /// The present path of an inode in the mount, such as `./d/a`. `None`: it has no such path.
+    /// The present path of an inode in the mount, such as `./d/a`. `None`: it has no such path. The answer comes from
+    /// the state of the connected node (`peek`), and may be stale.
     pub(super) async fn path_of(&self, ino: Ino) -> Result<Option<Vec<u8>>, Failure> {
         if ino == self.mounted.root.ino() {
             return Ok(Some(b".".into()));
@@ -95,10 +103,10 @@ impl Planner<'_> {
     /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. To be safe,
     /// the answer is yes if the name occurs anywhere in the path of a mount point.
     pub(super) fn is_mounted_on(&self, name: &EventName) -> bool {
-        // `self.mount_points` may be old, so read those of the mount's own namespace again.
+        // `self.mount_points` may be old. So also read the current ones from the mount table of this process.
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
-        // If the table does not show which file system has a mount point, it gives only the point's last name, as a
-        // relative path. Such a point may belong to any file system, and does not count here.
+        // After `chroot`, a mount table may not show which file system contains a mount point. Such a point is listed
+        // only by its last name, as a relative path. It may belong to any file system, and does not count here.
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
         let mut components = points.flat_map(|point| point.iter());
         components.any(|component| component.as_bytes() == name.at.name)
