@@ -1,7 +1,9 @@
 //! Ending the leases that this node has given, before it transfers leadership or stops.
 //!
-//! A holder relies on its lease until the lease ends. So in both cases this node first stops renewing leases, and then
-//! waits until each one has ended or was returned.
+//! A [lease](super) lets its holder answer reads from memory for a short time, because the node that gave the lease
+//! tells the holder of each change before the change becomes visible. A leader gives leases to other nodes, and a node
+//! gives leases to its clients. After a transfer or a stop, this node could no longer do its part, and a holder could
+//! give stale answers. So this node first stops renewing leases, and waits until each one has ended or was returned.
 
 use super::Leases;
 use super::table::LeaseTable;
@@ -18,11 +20,13 @@ impl Leases {
         // The deliberate bug transfers leadership while the leases last.
         if !bugs::is_enabled(Bug::TransferAtOnce) {
             self.wait_until_end(|table| {
+                // `holders` has the leases of other nodes, and `clients` those of this node's own clients.
                 let end_of_nodes = table.holders.ends(Instant::now()).max();
                 end_of_nodes.max(table.clients.last_end())
             })
             .await;
         }
+        // A leader does not vote while its promises last. They have ended, so it may now vote for its successor.
         self.trust.hand_over(leader);
     }
 

@@ -1,7 +1,8 @@
 //! Transfers leadership to another voter, for example before the leader is removed.
 //!
-//! The leader chooses a successor, waits until the leases that it has given have ended, and then has openraft make the
-//! successor campaign. So no lease of this leader is left when another node leads.
+//! The holder of a [lease](crate::leases) answers reads from memory, and would not hear of a new leader's changes in
+//! time. So the leader chooses a successor, waits until the leases that it has given have ended, and only then has
+//! openraft make the successor campaign.
 
 use super::Replica;
 use keelfs_net::NodeId;
@@ -16,8 +17,9 @@ impl Replica {
     /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
-        // A restarted voter does not vote for the time `voter_lease`. This node does not know when a voter has
-        // restarted, so it counts from the moment at which the voter's new process first appeared here.
+        // A restarted voter may have been the leader, and has forgotten which leases it gave. So it does not vote for
+        // the time `voter_lease`, within which they all end. This node does not know when a voter has restarted, so it
+        // counts from the moment at which the voter's new process first connected here.
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
@@ -29,8 +31,9 @@ impl Replica {
         self.transfer_to_one_of(|_| true).await
     }
 
-    /// Transfer leadership to the best of the `chosen` voters. Returns the new leader, or `None` if the transfer has
-    /// failed.
+    /// Transfer leadership to the best of the `chosen` voters that have responded within `silence_max`. A voter with
+    /// disk space is preferred, then a data node to a witness, and then the voter that lags least. Returns the new
+    /// leader, or `None` if the transfer has failed.
     pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         // A node with space is preferred, because a leader without space would transfer leadership again.
         let with_space =

@@ -1,7 +1,9 @@
 //! The events that the history keeps, and how an answer for a watcher is built from them.
 //!
-//! A watcher continues after the last entry of an answer. So an answer ends only between two entries, even if it is
-//! full earlier.
+//! An *event* says that a log entry has changed a file. The [history](super) keeps the latest events in memory, for
+//! *watchers* such as `keelfs watch`. A watcher asks for the events after some entry, say 41. It gets an *answer* with
+//! the events through some later entry, say 50, and then asks for those after 50. If the answer had only some events of
+//! entry 50, the watcher would miss the others. So an answer ends only between two entries, even if it is full earlier.
 
 use super::waiting::WaitingRequests;
 use keelfs_fs::{Event, LogIndex, SessionId};
@@ -17,13 +19,15 @@ const NO_SESSION: SessionId = SessionId(0);
 
 /// All data of the history, under one lock.
 pub(super) struct KeptEvents {
-    /// Oldest first. Each event comes with the session whose kernel has raised it already, or with [`NO_SESSION`].
+    /// Oldest first. Each event comes with the session that knows it already, or with [`NO_SESSION`]. Mounts watch in
+    /// order to pass events on to inotify, but a mount's kernel itself raises the events of changes made through it.
     pub(super) events: VecDeque<(SessionId, Event)>,
     /// The total size of `events`.
     pub(super) bytes: usize,
     /// The history has all events of the entries after `complete_after`, up to and including `through`.
     pub(super) complete_after: LogIndex,
     pub(super) through: LogIndex,
+    /// The watchers' requests that wait for further events.
     pub(super) waiting: WaitingRequests,
 }
 
@@ -38,7 +42,9 @@ impl KeptEvents {
         }
     }
 
-    /// The next answer for [`History::wait`](super::History::wait), which may be empty.
+    /// The next answer for [`History::wait`](super::History::wait), which may be empty: the events at or below the path
+    /// `top`, of the entries after `after`, without those that the session `except` knows already. Fails if the history
+    /// no longer reaches back to `after`.
     pub(super) fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
         if after < self.complete_after {
             return Err(Gap::Gone { oldest: self.complete_after });

@@ -1,9 +1,13 @@
 //! The check of another node's process, in the handshake of a connection.
 //!
-//! The process describes its start: its data directory, the number of the start, and where its log ends. This node
-//! compares that with the records in the replicated state. A leader also compares it with what the other node has
-//! acknowledged. For example, node 3 has acknowledged the committed entry 90, and starts again with a log that ends at
-//! entry 70. Its disk must be an old copy, so the process is rejected.
+//! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
+//! must never take part again, so each end of a connection *admits* or *rejects* the other ([`super`]).
+//!
+//! The process describes its start: its data directory (`instance`), the number of the start (`incarnation`), a random
+//! number of its own (`run`), and where its log ends. This node compares that with the starts that the replicated state
+//! has recorded. A leader also compares it with what the other node has acknowledged. For example, node 3 has
+//! acknowledged the committed entry 90, and starts again with a log that ends at entry 70. Its disk must be an old
+//! copy, so the process is rejected.
 
 use super::{AdmissionControl, Process};
 use crate::members::progress;
@@ -13,6 +17,8 @@ use std::time::Instant;
 
 impl AdmissionCheck for AdmissionControl {
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
+        // Until this node has loaded its state, it has no records to check against, and lets every handshake succeed.
+        // During that time, it connects to its peers only to repair its own log or Raft snapshot.
         let Some(published) = self.published.get() else { return Ok(()) };
         published.state().check_start(node, &node_start(start)).map_err(rejection)?;
         self.check_log_end(node, start).map_err(rejection)

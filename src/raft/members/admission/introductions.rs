@@ -1,7 +1,10 @@
 //! How this process asks the members for admission.
 //!
-//! A process asks for admission by *introducing* itself to a member. The member checks the process in the handshake of
-//! the connection, so any response means that this member has admitted the process.
+//! A node whose disk was emptied, or is an old copy, must never vote again. So a new process votes only after a
+//! majority of the members has checked it against their records, and has thereby *admitted* it ([`super`]).
+//!
+//! A process asks for admission by *introducing* itself to a member. In the handshake of a connection, each end checks
+//! the other. So any response, and also a member's own introduction, means that the member has admitted this process.
 //!
 //! The members may have changed while this node was down. So both sides of an introduction send the membership that
 //! they know, and this process introduces itself to the members of the newest one.
@@ -90,6 +93,7 @@ impl AdmissionControl {
     /// Introduce this process to one node. A response means that the node has admitted this process.
     async fn introduce(&self, peers: &Peers, node: NodeId, address: SocketAddr) {
         match peers.ask((node, address), INTRODUCE, &self.introduction(), ASK_TIME).await {
+            // The response is a header and a message body, which is empty here.
             Ok((introduction, _)) => {
                 if let Err(e) = self.receive(node, introduction) {
                     tracing::warn!("cannot decode the membership of node {node}: {e}");

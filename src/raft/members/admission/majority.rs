@@ -1,5 +1,9 @@
 //! Whether enough members have admitted this process, so that it may vote.
 //!
+//! A node whose disk was emptied, or is an old copy, has forgotten its votes, and must never vote again. So a new
+//! process *introduces* itself to the members, and each member *admits* it if its disk agrees with that member's
+//! records. One member may lack the newest records, so a majority must admit the process ([`super`]).
+//!
 //! Which majority counts? To insist on one particular membership could keep a sound node out forever. So a majority of
 //! any of these three is enough:
 //!
@@ -29,6 +33,7 @@ impl AdmissionControl {
     pub(super) fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {
         let metrics = self.metrics.now();
         let has_no_membership = Voters::of(&metrics.membership_config).is_empty();
+        // The three memberships of the list at the top of this file, in that order.
         let memberships = [metrics.membership_config, metrics.committed_membership_config, self.newest_membership()];
         let mut known: Vec<KnownVoters> = memberships
             .into_iter()
@@ -51,7 +56,8 @@ pub(super) struct KnownVoters {
 }
 
 /// Whether a majority of any known membership has admitted this process. A membership in which this node is the only
-/// voter counts only after [`LISTEN_TIME`], and only if no newer membership is known.
+/// voter counts only after [`LISTEN_TIME`], and only if no newer membership is known. Otherwise a node that was once
+/// alone would admit itself, unchecked by the members that have joined since.
 pub(super) fn is_admitted(
     known: &[KnownVoters],
     own: NodeId,

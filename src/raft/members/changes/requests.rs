@@ -1,6 +1,12 @@
 //! The checks of the changes that an operator requests: to add, move, promote or remove members.
 //!
-//! Each method `may_…` checks one kind of request, with the help of the methods `must_…`. A check changes nothing.
+//! openraft would begin even a change that leaves the cluster without a working majority, so the leader checks each
+//! request first ([`super`]). A new node is a *learner*, which receives the log and does not vote. Its *target role*,
+//! `becomes`, says what it is once it has caught up: still a learner, a voter, or a voter `Instead` of another member.
+//! *Witnesses* vote, but free old bodies. So the other voters, the *data nodes*, must outnumber them.
+//!
+//! Each method `may_…` checks one kind of request, with the help of the methods `must_…`. A check changes nothing. A
+//! text such as "moving node 3" that is passed to a check names the change in the message of a refusal.
 
 use super::errors::{MemberError, listed};
 use super::majorities::must_outnumber;
@@ -68,6 +74,7 @@ impl MembershipView {
             }
         }
         let witnesses = voters.intersection(&self.witnesses).count();
+        // The numbers are those of the data nodes, and of the witnesses with the new one. `""`: no further advice.
         must_outnumber(voters.len() - witnesses, witnesses + 1, "this witness", "")
     }
 
@@ -92,6 +99,8 @@ impl MembershipView {
     /// Check the promotion of a learner to a voter.
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_promotable(node)?;
+        // A majority of the future voters must have, or be able to fetch, the bodies that witnesses have freed. `None`:
+        // the learner replaces no member.
         self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
@@ -99,6 +108,7 @@ impl MembershipView {
     pub(super) fn must_be_promotable(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_member(node)?;
         self.must_be_settled()?;
+        // `started` has the members of which the replicated state has recorded a start.
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }

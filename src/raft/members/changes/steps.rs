@@ -1,8 +1,11 @@
 //! The changes of the membership that a leader makes by itself.
 //!
-//! For example, node 4 was added as a learner with the target role "instead of node 3". When node 4 has caught up, the
-//! leader makes it a voter and removes node 3, in one change. If that leader fails halfway, the next one finishes the
-//! change.
+//! A new node is a *learner* first: it receives the log, and does not vote. The membership records what the learner is
+//! to become, its *target role* (the field `becomes`). For example, node 4 was added with the target role "instead of
+//! node 3". When node 4 has caught up, the leader makes it a voter and removes node 3, in one change.
+//!
+//! A change of the voters takes two entries: the first has both the old and the new set of voters (*joint consensus*),
+//! and the second only the new set. If a leader fails between the two, the next leader finishes the change.
 
 use super::view::MembershipView;
 use keelfs_net::NodeId;
@@ -11,7 +14,7 @@ use keelfs_protocol::TargetRole;
 /// A step that a leader makes without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// Finish a change of the voters.
+    /// Append the second entry of a change of the voters, which ends the joint consensus.
     Finish,
     /// Make the learner `node` a voter, and remove the member `instead` that it replaces.
     Promote { node: NodeId, instead: Option<NodeId> },
@@ -20,6 +23,7 @@ pub enum MembershipStep {
 impl MembershipView {
     /// The step that the leader should make now by itself, if there is one.
     pub fn due(&self) -> Option<MembershipStep> {
+        // The membership changes by one entry at a time, so its last entry must be committed first.
         if !self.committed {
             return None;
         }
@@ -40,10 +44,11 @@ impl MembershipView {
             TargetRole::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
         };
         let after = self.voters_with(node, instead);
-        // Nobody sees the text of these refusals.
+        // A check names the change as `what` in the text of its refusal. Here that text is discarded.
         let what = "this";
         // `must_be_promotable` checks the present voters plus the learner. But the member that the learner replaces
-        // leaves in the same change, so the voters `after` must have a working majority without that member.
+        // leaves in the same change, so the voters `after` must have a working majority without that member. A majority
+        // of them must also have, or be able to fetch, the bodies that witnesses have freed (`must_keep_data`).
         let is_safe = self.must_be_promotable(node).is_ok()
             && self.must_have_working_majority(&after, what).is_ok()
             && self.must_keep_data(&after, what).is_ok();

@@ -1,7 +1,8 @@
 //! What the leader knows about the members when it decides about a change of the membership.
 //!
-//! The facts come from openraft's metrics, the state, the log and the reports of the disks. They are collected once, so
-//! all checks of a change see the same facts.
+//! A change is safe only if a majority of the future voters works and has the data ([`super`]). So the leader must know
+//! which members respond, how far they lag, and which have space. These facts come from openraft's metrics, the state,
+//! the log and the reports of the disks. They are collected once, so all checks of a change see the same facts.
 
 use crate::base::types::{LogId, Types};
 use crate::members::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
@@ -25,8 +26,10 @@ const BEHIND_ENTRIES: u64 = 5000;
 /// The membership and the condition of each member at one moment, as the leader sees them.
 #[derive(Clone, Debug)]
 pub struct MembershipView {
+    /// This node, the leader.
     pub own: NodeId,
     pub voters: Voters,
+    /// All members: the voters, and the *learners*, which receive the log and do not vote.
     pub nodes: BTreeMap<NodeId, Member>,
     /// The log entry of this membership.
     pub entry: Option<LogId>,
@@ -43,13 +46,14 @@ pub struct MembershipView {
     pub lacking_bytes: BTreeMap<NodeId, u64>,
     /// The members that have run at least once: the state has recorded a start of their process.
     pub started: BTreeSet<NodeId>,
+    /// The members that free all bodies up to a log index, the *horizon*. The other members are *data nodes*.
     pub witnesses: BTreeSet<NodeId>,
-    /// The data nodes that *cover* the bodies that witnesses may free: they are known to have all of these bodies.
+    /// The data nodes that *cover* the horizon: they are known to have all needed bodies up to that index.
     pub covering: BTreeSet<NodeId>,
 }
 
 impl MembershipView {
-    /// `within`: members that have responded within this time count as alive.
+    /// Collect the facts. A member counts as responding if its last response is at most `within` old.
     pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, disks: &Disks, within: Duration) -> Self {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
@@ -68,8 +72,8 @@ impl MembershipView {
             lacking_bytes,
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
-            // Witnesses may free the bodies up to the index `horizon`. `covered_by` is the index up to which a data
-            // node has all bodies. For a witness, it is `None`, which is less than every `Some`.
+            // `covered_by` is the index up to which a data node has all needed bodies. For a witness, it is `None`,
+            // which is less than every `Some`.
             covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
             nodes,
         }
@@ -96,7 +100,8 @@ impl MembershipView {
 /// Whether a member needs a Raft snapshot, or lacks many entries or many bytes.
 fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, u64>, node: NodeId) -> bool {
     let last = metrics.last_log_index.unwrap_or(0);
-    // A member of unknown progress counts as lacking all entries.
+    // A member of unknown progress counts as lacking all entries. A lag counts this node's entries, so it is at most
+    // `last`.
     let lag = lag(metrics, node).unwrap_or(last);
     let last_on_member = last - lag;
     // The member lacks entries that this node has purged, and can no longer send.

@@ -1,6 +1,7 @@
 //! What the leader does with a command that makes the tree grow ([`keelfs_fs::Command::grows`]).
 //!
-//! The leader decides before it proposes the command, by its [estimates](super::estimates) of the voters' space:
+//! The state machine cannot refuse a command for lack of space, because the replicas' disks differ. So the leader
+//! decides before it proposes the command, by its [estimates](super::estimates) of the voters' space:
 //!
 //! | the leader's disk | a majority has space | then |
 //! |---|---|---|
@@ -9,11 +10,13 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! Witnesses need one more rule. Suppose that the voters are the leader, a data node that is far behind, and a witness:
+//! *Witnesses* vote, but free the bodies that enough other nodes, the *data nodes*, have. They need one more rule.
+//! Suppose that the voters are the leader, a data node that is far behind, and a witness:
 //!
 //! 1. The witness may free bodies only when both data nodes have them. So its disk becomes full.
 //! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.
-//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its reserve.
+//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its
+//!    *reserve*, the space that the log has set aside for a full disk.
 //! 4. When that reserve is used up, nothing can be committed until the lagging node has caught up.
 //!
 //! So while a witness is full, a node that is far behind counts as full too, and the leader refuses in step 2.
@@ -44,7 +47,8 @@ pub(super) enum DiskState {
 }
 
 impl Disks {
-    /// As the leader, decide about a command that makes the tree grow, with so many bytes in flight.
+    /// As the leader, decide about a command that makes the tree grow. `in_flight` is the bytes of the proposals in
+    /// progress, which count as written already.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
         self.decide_by(voters, in_flight, |node, free| {
@@ -52,7 +56,8 @@ impl Disks {
         })
     }
 
-    /// Like [`Disks::decide`], but as if the witnesses had space. A refusal then means that the data nodes are full.
+    /// Like [`Disks::decide`], but as if the witnesses had space. A refusal then means that the data nodes are full, so
+    /// that deleting old data would help.
     pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
         self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
     }
@@ -77,7 +82,8 @@ impl Disks {
     pub fn begin_transfer(&self) -> bool {
         let mut known = self.known.lock();
         let since = &mut known.transferring_since;
-        // An attempt lasts for `TRANSFER_TIME`. If it fails, the next one begins after a pause of twice that time.
+        // An attempt lasts for `TRANSFER_TIME`, and a failed one is followed by a pause of twice that time. So the next
+        // attempt may begin three times `TRANSFER_TIME` after the start of the previous one.
         if since.is_none_or(|since| since.elapsed() > 3 * TRANSFER_TIME) {
             *since = Some(Instant::now());
         }

@@ -80,8 +80,8 @@ impl Disks {
         }
     }
 
-    /// The space on this node's disk. In the result, `free` excludes the reserve, `with_reserve` includes the reserve
-    /// except for its last segment, and `all` includes the whole reserve.
+    /// The space on this node's disk, counted in three ways. `free` excludes the reserve, and `all` includes it.
+    /// `with_reserve` includes the reserve except for one segment, which is kept for votes and entries without bodies.
     pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
@@ -96,8 +96,9 @@ impl Disks {
 
     /// What this node reports to the leader about its disk.
     ///
-    /// The leader subtracts the entries after `durable` from `free`. So `durable` is read first: an entry that is
-    /// written between the two reads is then counted twice, whereas in the other order it would not be counted at all.
+    /// `durable` is the last entry on this disk. The later entries will still take space, so the leader subtracts their
+    /// size from `free`. Therefore `durable` is read first: an entry that is written between the two reads is then
+    /// counted twice, whereas in the other order it would not be counted at all.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
         DiskReport { free: self.free_space().free, durable }
@@ -107,14 +108,14 @@ impl Disks {
         self.free_space().free < FULL_BYTES
     }
 
-    /// Whether the largest write of a user would be refused. That happens a little before [`Disks::is_full`], because
-    /// the write itself already counts as in flight when the leader decides about it.
+    /// Whether the largest write of a user would be refused. The leader accepts a write only if [`FULL_BYTES`] remain
+    /// after it, so this is true one body earlier than [`Disks::is_full`].
     pub fn refuses_writes(&self) -> bool {
         self.free_space().free < FULL_BYTES + BODY_BYTES_MAX as u64
     }
 
-    /// Whether even the reserve is used up, with so many bytes in flight, so that this leader must not append any more.
-    /// What remains is for votes, and for the few entries that Raft itself creates.
+    /// Whether even the reserve is used up, so that this leader must not append any more. `in_flight` is the bytes of
+    /// the proposals in progress. What remains is for votes, and for the few entries that Raft itself creates.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {
         self.free_space().all < VOTES_BYTES + in_flight
     }

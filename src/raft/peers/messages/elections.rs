@@ -1,4 +1,8 @@
 //! The headers of the messages for votes, and for a transfer of leadership.
+//!
+//! These [messages](super) consist of a header alone. They carry openraft's requests and responses in types of our own.
+//! As in openraft, a *vote* is a term together with the node that is voted for in that term. So a candidate and a
+//! leader each identify themselves by their vote.
 
 use crate::base::payload::StoredVote;
 use keelfs_log::EntryId;
@@ -16,7 +20,8 @@ pub struct VoteRequest {
     pub transfer: bool,
 }
 
-/// The response to a [`VoteRequest`], with the voter's own vote and last entry.
+/// The response to a [`VoteRequest`], with the voter's own vote and last entry. From a higher vote, a refused candidate
+/// learns of a newer term or leader.
 #[derive(Serialize, Deserialize)]
 pub struct VoteAnswer {
     pub vote: StoredVote,

@@ -1,4 +1,8 @@
-//! The decoders of the messages, behind one function that fuzz tests call.
+//! The decoders of the messages between nodes, behind one function that fuzz tests call.
+//!
+//! No bytes from the network may make a decoder panic, so the tests feed it arbitrary messages. A request and its
+//! response have the same *kind*, but headers of different types. Where two types are tried below, one is the request's
+//! and the other the response's. The comment of each kind in [`super`] says what its headers mean.
 
 use super::*;
 use std::ops::Range;

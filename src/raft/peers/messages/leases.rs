@@ -1,11 +1,14 @@
 //! The headers of the messages by which a node gets a [lease](crate::leases) from the leader.
+//!
+//! A lease lets a node answer reads for a short time without asking the leader. In return, the node reports each entry
+//! that it has heard of, and the leader makes no entry visible before that report has come or the lease has ended.
 
 use serde::{Deserialize, Serialize};
 
 /// A node reports what it has heard, and asks for a lease or returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseRequest {
-    /// Identifies the sender's process among those of its node.
+    /// A number that tells the sender's process from earlier and later processes of the same node.
     pub run: u64,
     /// The leader's term, as the sender knows it.
     pub term: u64,
@@ -21,8 +24,10 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     pub term: u64,
-    /// The leader's last entry. The holder of a new lease answers nothing before it has applied that entry.
+    /// The leader's last entry, which the holder of a new lease must apply first, before it answers any read. The
+    /// leader may have made the entries up to this one visible without waiting for the holder's report.
     pub first: u64,
-    /// How long the lease lasts, from when the request arrived at the leader. 0: no lease is granted.
+    /// How long the lease lasts on the leader, from when the request arrived there. The holder counts from when it sent
+    /// the request, so that the lease ends earlier for the holder. 0: no lease is granted.
     pub micros: u64,
 }

@@ -1,7 +1,8 @@
 //! Verifies single parts of what is stored, and describes their damage as *findings*.
 //!
-//! A finding says what is damaged, and names the first files that are affected. Damage counts only while the part is
-//! needed ([`is_needed`]).
+//! The [scrub](super) reads all that a node stores, to find damage before the data is needed. A *part* is a log entry,
+//! a body or the Raft snapshot. A finding says which part is damaged, and names the first files that are affected.
+//! Damage to an entry or a body counts only while this node needs it ([`is_needed`]).
 
 use crate::base::blocking::{blocking, io_error};
 use crate::parts::Parts;
@@ -21,9 +22,10 @@ pub(super) fn is_needed(parts: &Parts, index: u64) -> bool {
     index >= first_in_log || parts.needs_body(LogIndex(index))
 }
 
-/// Verify one body, and describe its damage. `None`: the body is intact.
+/// Verify one body, and describe its damage. `None`: the body is intact, or the check has panicked or was cancelled.
 pub(super) async fn finding_of(parts: &Parts, index: LogIndex) -> Option<Finding> {
     let log = parts.log.clone();
+    // `verify` checks only what is stored, so it also succeeds if the body is missing.
     let damage = match blocking(move || Ok(log.verify(index.0))).await.ok()? {
         Err(damage) => damage,
         Ok(_) if parts.log.has_body(index.0) => return None,
@@ -44,6 +46,7 @@ pub(super) fn is_list_full(status: &ScrubStatus) -> bool {
     status.findings.len() >= FINDINGS_MAX
 }
 
+/// Count a finding as damaged, and also as `mended` if it was repaired. List it if the list has room.
 pub(super) fn add_finding(status: &mut ScrubStatus, finding: Finding) {
     status.damaged += 1;
     status.mended += u64::from(finding.mended);
@@ -58,7 +61,8 @@ pub(super) async fn verify_snapshot(log: &Log) -> io::Result<u64> {
     blocking(move || {
         let purged = log.state().last_purged;
         let bytes = log.verify_snapshot().map_err(io_error)?;
-        // A log with purged entries must have a Raft snapshot, so a missing one is damage too.
+        // A log with purged entries must have a Raft snapshot, so a missing one is damage too. `check_coverage` returns
+        // that error; `None` tells it that there is no Raft snapshot.
         if bytes == 0 {
             log.check_coverage(purged, None).map_err(io_error)?;
         }

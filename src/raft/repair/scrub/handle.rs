@@ -1,6 +1,8 @@
 //! What other tasks see of the scrub: they request passes, and read the status.
 //!
-//! The node's status lists damage from three sources, each until no file needs the damaged body:
+//! A *pass* of the [scrub](super) verifies everything that this node stores, and describes each damaged part in a
+//! *finding*. A new pass begins without findings, and may take days to reach the same damage again. So the node's
+//! status lists damage from three sources, each until no file needs the damaged body:
 //!
 //! * the findings of the current or last pass;
 //! * the *known damage*: unrepaired bodies that reads and earlier passes have found ([`super::known_damage`]);
@@ -20,9 +22,10 @@ use tokio::sync::mpsc;
 /// Damage in further entries is reported until the next pass.
 pub(super) const UNREPAIRED_MAX: usize = 10_000;
 
-/// A requested pass. The requests are numbered from 1.
+/// A request for a pass. The requests are numbered from 1.
 pub(super) struct Demand {
     pub(super) number: u64,
+    /// Whether the pass repairs damage, or only reports it.
     pub(super) repair: bool,
 }
 
@@ -52,6 +55,7 @@ pub struct ScrubHandle {
     /// in `status.damaged`.
     pub(super) unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
     pub(super) lost: Arc<Mutex<LostBodies>>,
+    /// Where the daily pass continues after a restart, and when a pass last ended.
     pub(super) progress: Arc<Mutex<ScrubProgress>>,
     /// The number of the last requested pass.
     pub(super) demanded: Arc<Mutex<u64>>,
@@ -89,6 +93,7 @@ impl ScrubHandle {
     fn forget_unneeded(&self, parts: &Parts) {
         let mut status = self.status.lock();
         for unneeded in self.unrepaired.lock().extract_if(.., |entry| !is_needed(parts, entry.index)) {
+            // The pass has counted this entry in `damaged` before it added the entry to `unrepaired`.
             status.damaged -= 1;
             status.findings.retain(|finding| finding.what != unneeded.what);
         }

@@ -1,5 +1,8 @@
 //! One pass of the scrub: it verifies the stored entries, looks for missing bodies, and verifies the Raft snapshot.
 //!
+//! A disk can damage data that nobody reads. So the [scrub](super) reads everything that is stored, in *passes*: a slow
+//! daily one, and those that users request. A pass reports each damaged or missing part as a *finding*.
+//!
 //! For example, the pass finds a wrong checksum in entry 42. It has the entry repaired ([`super::repairs`]), adds a
 //! finding to the status, and continues with entry 43. Files are deleted and entries purged while the pass runs. So a
 //! part that cannot be read is reported only if it was repaired, or is still needed.
@@ -24,10 +27,11 @@ const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Pass<'s> {
     pub(super) raft: &'s Raft,
     pub(super) parts: &'s Parts,
+    /// The status of the scrub, which other tasks read.
     pub(super) shared: &'s ScrubHandle,
     /// Whether damage is repaired, or only reported.
     pub(super) repair: bool,
-    /// Bytes per second. `None`: full speed.
+    /// The bytes per second of the daily pass. `None`: a requested pass, which runs at full speed.
     pub(super) rate: Option<u64>,
 }
 
@@ -43,8 +47,8 @@ enum DamageOutcome {
 impl Pass<'_> {
     /// Run the pass to its end, beginning at `from`.
     pub(super) async fn run(&self, from: ScrubProgress) {
-        // Reset the status. A pass that continues after a restart has lost its earlier findings, but has saved how many
-        // of them were unrepaired, and counts on from that number.
+        // Reset the status, except for the two counters that span passes. A pass that continues after a restart has
+        // lost its earlier findings, but has saved how many of them were unrepaired, and counts on from that number.
         {
             let mut status = self.shared.status.lock();
             self.shared.unrepaired.lock().clear();
@@ -60,6 +64,7 @@ impl Pass<'_> {
         self.check_records(from.next.unwrap_or(0)).await;
         self.check_missing_bodies().await;
         self.check_snapshot().await;
+        // The *known damage* is a list of unrepaired bodies that outlasts passes. Drop those that are intact by now.
         self.shared.forget_repaired(self.parts).await;
 
         let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
@@ -80,6 +85,7 @@ impl Pass<'_> {
     /// The progress of this pass when it is about to verify the entry `index`.
     fn progress_at(&self, index: u64) -> ScrubProgress {
         let status = self.shared.status.lock();
+        // `damaged` counts all findings, and `mended` the repaired ones among them.
         ScrubProgress { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.progress.lock() }
     }
 
@@ -138,6 +144,8 @@ impl Pass<'_> {
         loop {
             let state = self.parts.published.state();
             from = from.max(self.parts.retention.first_needed(&state));
+            // The next batch of missing bodies. `ALL_COMMITTED`: no stored body is suspected of belonging to an
+            // uncommitted entry, so each one counts as present.
             let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);

@@ -1,7 +1,8 @@
 //! Has openraft append the entries that change the membership.
 //!
-//! Each change has been checked against a [`MembershipView`]. Another change may have come between, so openraft appends
-//! an entry only if the membership is still the one of that view.
+//! The caller has checked each change against a [`MembershipView`]: the membership and the condition of its members at
+//! one moment. The membership may have changed since that check, so openraft appends an entry only if the membership is
+//! still the one of that view.
 //!
 //! The voters change by *joint consensus*, in two entries. The first has both the old and the new set of voters, and
 //! the second only the new set.
@@ -16,7 +17,7 @@ use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use std::collections::BTreeSet;
 
-/// openraft's parameter `retain`: a removed voter leaves the cluster, and does not stay as a learner.
+/// openraft's parameter `retain`: whether removed voters stay as learners. They do not, but leave the cluster.
 const KEEP_AS_LEARNERS: bool = false;
 
 impl Replica {
@@ -33,7 +34,7 @@ impl Replica {
     /// still discard the entry. So:
     ///
     /// * A new node would show as a voter, and its setup could end, before a majority of the new voters has the log.
-    /// * A node would show as removed, and could become a voter again.
+    /// * A node would show as removed, but would be a voter again if the entry were discarded.
     ///
     /// Therefore this function appends the joint membership itself. The new voters then stand alone only after
     /// majorities of both sets have committed that entry.
@@ -42,13 +43,15 @@ impl Replica {
         view: &MembershipView,
         voters: BTreeSet<NodeId>,
     ) -> Result<(), MemberError> {
-        // Witnesses have freed the bodies up to the horizon, so a majority of the new voters must be data nodes that
-        // have those bodies. The lock keeps the horizon from rising until the change is complete.
+        // Witnesses free all bodies up to a log index, the *horizon*. So a majority of the new voters must be data
+        // nodes that have those bodies. `hold_horizon` waits for that, and returns a lock that keeps the horizon from
+        // rising until the change is complete.
         let has_witness = !voters.is_disjoint(&view.witnesses);
         let horizon_lock = if has_witness { Some(self.hold_horizon(&voters).await?) } else { None };
 
         // Check again that a majority of the new voters works. A node may have failed since the caller's check, during
-        // a transfer of leadership or during the wait for the lock.
+        // a transfer of leadership or during the wait for the lock. `fresh_view_when` waits until the check passes, but
+        // after a timeout it returns a view that fails the check. So the check is repeated on the returned view.
         let must_have_working_majority =
             |view: &MembershipView| view.must_have_working_majority(&voters, "this change");
         let fresh_view = self.fresh_view_when(|view| must_have_working_majority(view).is_ok()).await?;

@@ -1,7 +1,10 @@
 //! The changes of the membership that a leader makes without a request.
 //!
-//! For example, node 4 was added to replace node 3, and has now caught up. The leader then makes node 4 a voter instead
-//! of node 3. It also finishes a joint consensus that was left incomplete.
+//! For example, node 4 was added to replace node 3, as a *learner*: it receives the log, and does not vote. When node 4
+//! has caught up, the leader *promotes* it to a voter instead of node 3.
+//!
+//! Such a change takes two entries: the first has both the old and the new set of voters (*joint consensus*), and the
+//! second only the new set. If a leader fails between the two, the next leader finishes the change.
 
 use super::entries::end_joint_consensus;
 use crate::members::changes::{MemberError, MembershipStep, MembershipView};
@@ -13,14 +16,16 @@ impl Replica {
     /// Leader only: make the next step that is due without a request: promote a learner that has caught up, or finish a
     /// joint consensus. Returns whether a step was made.
     pub async fn tend_members(&self) -> Result<bool, MemberError> {
-        // A fresh view waits for the members, so first check with what is known whether anything is due.
+        // A *view* is the membership, with which members respond and how far they lag. `fresh_view` waits for new
+        // responses, which takes time. So first check whether anything is due by the responses within `silence_max`.
         if self.leading().is_err() || self.view(self.silence_max).due().is_none() {
             return Ok(false);
         }
         let view = self.fresh_view().await?;
         let Some(step) = view.due() else { return Ok(false) };
         // A learner may be promoted `instead` of another member. If that member is this leader, it transfers
-        // leadership, and leaves the step to its successor. Without a successor, it makes the step itself.
+        // leadership, and leaves the step to its successor, because openraft has been less reliable at removing its own
+        // leader. Only if the transfer fails, as without another voter, does the leader make the step itself.
         let replaces_leader = matches!(step, MembershipStep::Promote { instead: Some(old), .. } if old == view.own);
         if replaces_leader {
             let successor = self.transfer_to_successor().await;

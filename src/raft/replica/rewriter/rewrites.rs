@@ -1,5 +1,10 @@
 //! Makes the rewrites, one at a time: the leader reads the data from its log, proposes it as a new body, and pauses.
 //!
+//! A *rewrite* [defragments](super) a file, by replacing many extents with one. A periodic *scan* finds the *windows*,
+//! ranges of about one mebibyte, that are worth it, and the *tracker* remembers them. The *gain* of a rewrite is the
+//! bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is *urgent* if its gain is at
+//! least [`URGENT_GAIN_PERCENT`] percent of the bytes that it writes.
+//!
 //! A rewrite takes space before it frees any. So the less space is free, the fewer windows are rewritten.
 
 use super::pace::{Pace, URGENT_GAIN_PERCENT};
@@ -17,7 +22,8 @@ use tokio::time::sleep;
 /// With less than this free, only urgent rewrites run. A rewrite takes its space at once, but the log frees the small
 /// bodies that it replaces only some segments later.
 const NON_URGENT_BYTES_MIN: u64 = 512 << 20;
-/// With less than this free, no windows are rewritten, and bodies are only evacuated.
+/// With less than this free, no windows are rewritten. The leader then only *evacuates* bodies: it rewrites the little
+/// that files still use of a body, so that the whole body can be freed.
 const WINDOWS_BYTES_MIN: u64 = 128 << 20;
 
 impl Rewriter<'_> {
@@ -34,7 +40,7 @@ impl Rewriter<'_> {
             if is_too_full || Instant::now() >= end {
                 break;
             }
-            // The window may have changed since the scan.
+            // The window may have changed since the scan. `compute` lets the node's other tasks run meanwhile.
             let examined = compute(|| self.with_policy(|policy, tracker| tracker.examine(policy, window)));
             let Some(fragmented) = examined else { continue };
             let pace = Pace { is_urgent: fragmented.gain_percent >= URGENT_GAIN_PERCENT, is_busy: fragmented.is_busy };
@@ -51,13 +57,15 @@ impl Rewriter<'_> {
         let began = Instant::now();
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
         let bytes = body.len() as u64;
-        // The memory that the snapshots of the tree will take for the replaced extents.
+        // Snapshots of the tree keep the extents that this rewrite replaces in the file, which takes so much memory.
         let snapshot_memory = replica.state().charge_of(&rewrite);
         let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await.map_err(io_error)?;
+        // The entry is applied, but the state machine may have refused the command.
         outcome.map_err(io_error)?;
         replica.rewritten_bytes.fetch_add(bytes, Relaxed);
         self.spare_memory = self.spare_memory.saturating_sub(snapshot_memory);
 
+        // The pause leaves bandwidth to clients. It lasts `factor` times as long as the rewrite took.
         let factor = self.pause_factor(bytes, pace);
         if factor > 0 {
             // A rewrite may have stalled for any length of time. So only a limited time counts for the pause.

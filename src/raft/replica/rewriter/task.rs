@@ -1,5 +1,10 @@
 //! What the leader remembers while it defragments, and the policy that follows from it.
 //!
+//! Small writes split a file into many extents. To [defragment](super) it, the leader *rewrites* a range: it copies the
+//! data into the body of one new entry. From time to time, a *scan* looks for such ranges. While a disk is short of
+//! space, the leader also *evacuates* bodies: it rewrites the little that files still use of a body, so that the whole
+//! body can be freed.
+//!
 //! The [`RewritePolicy`] decides what is worth a rewrite. It needs to know which files are still being written, which
 //! bodies cannot be read, and whether disks and memory have room.
 
@@ -15,8 +20,9 @@ pub(super) const IDLE_TIME: Duration = Duration::from_secs(30);
 /// What a leader remembers between its rewrites. The next leader begins anew.
 pub(super) struct Rewriter<'a> {
     pub(super) replica: &'a Replica,
-    /// The mode is [`crate::Rewriting::Always`].
+    /// For tests: all written data counts as fragmented ([`crate::Rewriting::Always`]).
     pub(super) is_eager: bool,
+    /// The fragmented ranges that the scans have found.
     pub(super) tracker: FragmentationTracker,
     /// The indexes at the last scan.
     pub(super) scanned: ScannedAt,
@@ -27,21 +33,23 @@ pub(super) struct Rewriter<'a> {
     pub(super) applied_history: VecDeque<(Instant, LogIndex)>,
     /// No disk was short of space at the last scan.
     pub(super) has_space: bool,
-    /// How many more bytes of memory the snapshots of the tree may take because of rewrites.
+    /// How many more bytes of memory the snapshots of the tree may take. A rewrite uses up some of that, because a
+    /// snapshot keeps the extents that the rewrite replaces in the file.
     pub(super) spare_memory: u64,
     /// When `spare_memory` is counted again.
     pub(super) next_count: Instant,
-    /// Prevents a futile search for bodies to evacuate from being repeated. If the last search has found none that is
-    /// worth it, this is the last purged entry at that time. The next search waits until a further purge brings new
-    /// candidates, or until the tracker has reason to examine all extents again, as after large deletions.
+    /// If the last search for bodies to evacuate has found none, the last purged entry at that time. Only the bodies of
+    /// purged entries can be freed, so the search is not repeated until a further purge brings new candidates, or until
+    /// the tracker has reason to examine all extents again, as after large deletions.
     pub(super) nothing_to_evacuate_at: Option<LogIndex>,
     /// The bodies that the last evacuation has emptied, and that the log has not freed yet.
     pub(super) evacuated: BTreeSet<LogIndex>,
     /// The bodies of which no node has an intact copy.
     pub(super) unreadable: BTreeSet<LogIndex>,
-    /// The applied entry after the last rewrite.
+    /// The applied entry after the last rewrite. Its distance to the next rewrite tells how much clients have written.
     pub(super) last_rewrite: LogIndex,
-    /// The bytes of busy files that may be rewritten without a pause ([`super::pace`]).
+    /// The bytes of busy files that may be rewritten without a pause. Each byte that clients write adds one, up to a
+    /// limit ([`super::pace`]).
     pub(super) credit_bytes: u64,
 }
 
@@ -62,6 +70,7 @@ impl Rewriter<'_> {
             tracker: FragmentationTracker::default(),
             scanned: ScannedAt::default(),
             next_scan: now,
+            // A new leader does not know when files were written. With the index 0, all are busy for `IDLE_TIME`.
             applied_history: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
             spare_memory: 0,
@@ -100,6 +109,7 @@ impl Rewriter<'_> {
             (true, 0) => SpareCapacity::NoMemory,
             (true, _) => SpareCapacity::Plenty,
         };
+        // `rested` is the policy's name for `idle_after`.
         let policy = RewritePolicy { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
         ask(&policy, &mut self.tracker)
     }

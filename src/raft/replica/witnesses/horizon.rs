@@ -1,9 +1,12 @@
 //! How the leader raises the horizon, holds it during a change of the voters, and tells it to the witnesses.
 //!
+//! A [witness](super) votes, but frees all bodies up to a log index, the *horizon*. The other nodes, the *data nodes*,
+//! keep their bodies, and each *covers* the entries up to its newest snapshot (in this file always a Raft snapshot). So
+//! that a majority of the disks has each needed body, the data nodes that cover the horizon must be a majority of the
+//! voters. With one witness and two data nodes whose snapshots are at 900 and 700, the horizon may rise to 700.
+//!
 //! The leader asks the data nodes for the indexes of their snapshots, and proposes an entry with these indexes and the
 //! new horizon. So the state records what each data node covers, also while that node is down.
-//!
-//! In this file, a snapshot is always a Raft snapshot.
 
 use super::coverage::ANSWER_TIME;
 use crate::members::changes::{MemberError, MembershipView};
@@ -35,13 +38,15 @@ impl Replica {
 
     /// Ask the data nodes for their snapshots, and raise the horizon to what a majority of the voters covers.
     pub(crate) async fn raise_horizon(&self, view: &MembershipView) -> Result<(), TryError> {
-        // The horizon is computed for one set of voters, so wait until the membership is committed.
+        // The horizon is computed for one set of voters, so skip this round if the membership is not committed yet.
         if !view.committed {
             return Ok(());
         }
-        // Every node covers the index 0, so this only asks for the existing snapshots, and no node begins a new one.
+        // `newer_snapshots` returns the indexes that are higher than those in the state. It also makes a node begin a
+        // snapshot if the node does not cover `wanted`. Every node covers the index 0, so here no node begins one.
         let wanted = LogIndex(0);
         let snapshots = self.newer_snapshots(view, wanted).await;
+        // The voters may have changed before this lock is taken. The state machine then refuses the proposed entry.
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
         // A data node that has reported no newer snapshot covers what the state has recorded for it.
@@ -104,6 +109,7 @@ impl Replica {
             let horizon = self.state().horizon();
             let mut witnesses = peers.others();
             witnesses.retain(|(node, _)| view.witnesses.contains(node));
+            // A failed request is ignored, because the next round sends the horizon again.
             join_all(witnesses.into_iter().map(|node| peers.ask::<_, ()>(node, HORIZON, &horizon, ANSWER_TIME))).await;
         }
     }

@@ -7,8 +7,9 @@
 //! 2. *Purge* the entries that the snapshot covers. That removes only the headers, and leaves the bodies ([`purge`]).
 //! 3. *Reclaim* the space of the bodies to which no file refers ([`reclaim`]).
 //!
-//! When writes pause, all of this happens once more. Otherwise the data that they have replaced would stay until the
-//! next writes. While space is *short*, which means that the disk is full or nearly full, each step is due sooner.
+//! While writes continue, the growth of the log makes these steps due. When writes pause, the steps run once more.
+//! Otherwise the bodies that the last writes have replaced would stay until the next writes. While space is *short*,
+//! which means that the disk is full or nearly full, each step is due sooner.
 //!
 //! Only this task triggers snapshots and purges; openraft's own policies for them are off.
 
@@ -29,6 +30,8 @@ use task::{INTERVAL, LastRounds, PAUSE_BYTES};
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Housekeeping {
+    /// Run the rounds forever. Beside them, refill the space that the log sets aside for a full disk, and return freed
+    /// memory to the system.
     pub async fn run(self) {
         let mut last = LastRounds::new(Instant::now(), self.parts.published.applied());
         let rounds = async {
@@ -43,11 +46,14 @@ impl Housekeeping {
     /// Update what is known about disks and members, and then do the steps that are due.
     async fn round(&self, last: &mut LastRounds) {
         self.measure_disk(last);
+        // Note when, and at which index, the log has last grown by `PAUSE_BYTES`. If that was long ago, writes have
+        // paused.
         if self.parts.log.bytes_since(last.grown_to) >= PAUSE_BYTES {
             last.grown_at = Instant::now();
             last.grown_to = self.parts.published.applied().0;
         }
         self.parts.disks.note_witnesses(self.parts.witnesses());
+        // A leader records for the status how far each member lags, and gives up leadership if its own disk is full.
         self.record_lags();
         self.transfer_if_full().await;
         // The view of a backup that has stopped reading would keep its bodies forever.
@@ -56,6 +62,8 @@ impl Housekeeping {
         let metrics = self.parts.metrics.now();
         let snapshot = metrics.snapshot.map_or(0, |id| id.index);
         let purged = metrics.purged.map_or(0, |id| id.index);
+        // A leader's snapshot is *stale* if its membership lacks the leader's current address. A node that receives
+        // such a snapshot could not ask the leader for the bodies.
         let needs_snapshot = self.snapshot_is_due(snapshot, last) || self.leads_with_stale_snapshot(snapshot, last);
         if needs_snapshot {
             last.snapshot_at = Instant::now();

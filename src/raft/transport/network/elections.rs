@@ -1,7 +1,9 @@
 //! The requests that can lead to a new leader: for a vote, and for a transfer of leadership.
 //!
-//! Reads under a [lease](crate::leases) are correct only while no other leader is elected. So a node asks for no votes
-//! while another leader may be trusted, and a leader transfers leadership only after all its leases have ended.
+//! A leader is *trusted* while no other node can be elected, and only for that time does it give
+//! [leases](crate::leases). Reads under a lease could be stale if another leader were elected earlier. So a node asks
+//! for no votes while a leader may still be trusted, and a leader transfers leadership only after all its leases have
+//! ended.
 
 use super::connection::{Connection, unreachable};
 use crate::base::types::{Types, entry_id, log_id};
@@ -53,8 +55,9 @@ impl Connection {
         // itself, when the leader is removed, and then the wait happens here.
         self.parts.leases.end_promises().await;
 
-        // openraft calls this for each voter, on the client for entries, so `self.purpose` is `Append`. The successor
-        // needs all entries before it campaigns, so its message uses that link, and arrives after the entries.
+        // openraft calls this for each voter, on the `Connection` that sends entries, so `self.purpose` is `Append`.
+        // The successor needs all entries before it campaigns, so its message follows them on that TCP connection. The
+        // other voters get the message on the `Control` connection, where it waits behind no entries.
         let successor = *request.to_node_id();
         let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
         let transfer = Transfer {
@@ -63,6 +66,7 @@ impl Connection {
             last: request.last_log_id().copied().map(entry_id),
         };
         let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
+        // The outer `Ok` says that the peer has responded, and the inner one that it has accepted the transfer.
         Ok(Ok(()))
     }
 }

@@ -65,6 +65,8 @@ const SLOW_LINK_BYTES_PER_SECOND: u64 = 128 << 10;
 pub struct Network(pub Arc<Parts>);
 
 impl Network {
+    /// A connection that uses the link for `purpose`. It looks up the peer's address in the current membership for each
+    /// request, and falls back to `first_address` if that membership lacks the peer.
     fn connection(&self, node: NodeId, member: &Member, purpose: Purpose) -> Connection {
         Connection { node, first_address: member.address.clone(), purpose, parts: self.0.clone() }
     }
@@ -160,6 +162,8 @@ impl RaftNetworkV2<Types> for Connection {
             let link = self.link(self.purpose)?;
             let time = self.append_time(&option);
             let bytes_in_flight = Arc::new(AtomicU64::new(0));
+            // `pipeline` decides when to send, for which it watches `appended`, the last index of this node's log. It
+            // calls the closure for each request.
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
                 let connection = self.clone();
                 let link = link.clone();
@@ -205,7 +209,8 @@ impl RaftNetworkV2<Types> for Connection {
         self.send_leadership_transfer(request, option).await
     }
 
-    /// Send the newest Raft snapshot, which may be newer than the requested one, and wait until it is installed.
+    /// Send the newest Raft snapshot, and wait until it is installed. The snapshot is opened anew on disk, so
+    /// `_snapshot` is not used, and may be older than the one that is sent.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
