@@ -39,6 +39,7 @@ impl Leases {
         let committed = committed?;
         let mut table = self.table.lock();
         let announced = table.announce(committed.index, Instant::now());
+        // The announced entry has the term of `committed` if it is that very entry, or belongs to the leader's term.
         let is_term_known = announced >= committed.index || announced >= table.touches.term_began;
         is_term_known.then(|| LogId::new(committed.leader_id, announced))
     }
@@ -63,8 +64,8 @@ impl Leases {
         }
     }
 
-    /// Wait for an event, until the lease of any node ends, or until the last lease of a client ends. If there is no
-    /// lease, wait at most for [`IDLE_TIME`].
+    /// Wait for `event`, but only until a lease may have stopped holding entries back: until the first lease of a node
+    /// ends, or the last lease of this node's clients. If there is no lease, wait at most for [`IDLE_TIME`].
     async fn wait_for_lease_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
             let table = self.table.lock();
@@ -85,7 +86,8 @@ impl Leases {
         Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 
-    /// Note the report that another node's response to an append has carried.
+    /// As the leader, note how far `node` has heard the entries. The `report` has come with the node's response to an
+    /// append. A report of another term is ignored, because it is about the entries of another leader.
     pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
             self.table.lock().holders.hear(HolderId { node, run: report.run }, report.heard);

@@ -1,8 +1,12 @@
 //! Giving leases: the leader gives them to nodes, and each node gives them to its clients.
 //!
+//! A [lease](super) lets its holder answer reads from memory. In return, the holder must confirm that it has *heard*
+//! each entry: that it has dropped the answers that the entry *touches* (may outdate). Changes wait for that.
+//!
 //! No lease may outlast the right of its giver to answer reads. So a node's lease ends within the leader's
-//! [trust](super::trust), and a client's lease ends within the lease or the trust of its node. For example, if a
-//! follower's lease has 200 ms left, its client gets a lease of 200 ms instead of the full [`LEASE_TIME`].
+//! [*trust*](super::trust), the time in which no other leader can be elected. A client's lease ends within the lease or
+//! the trust of its node. For example, if a follower's lease has 200 ms left, its client gets a lease of 200 ms instead
+//! of the full [`LEASE_TIME`].
 
 use super::Leases;
 use super::clients::RequestId;
@@ -24,6 +28,8 @@ impl Leases {
         let leading = self.trust.leading().filter(|_| self.is_enabled());
         let holder = HolderId { node, run: request.run };
         let answer = self.table.lock().lease(holder, request, leading, arrived);
+        // Committed entries may have waited for this report, or for the end of this lease. Wake the task that tells the
+        // holders how far they may apply, and the tasks that wait to apply entries here.
         self.announcement_wanted.notify_one();
         self.wake_waiters();
         answer
@@ -65,6 +71,7 @@ impl Leases {
                     && (is_renewal_due || !table.clients.is_up_to_date(client, now))
                 {
                     let until = own_end.min(now + LEASE_TIME);
+                    // A client with a new lease drops everything, so it counts as having heard all entries so far.
                     let received = table.received();
                     let invalidation = table.clients.extend(client, received, until, now);
                     return (invalidation, until.saturating_duration_since(arrived));
@@ -74,17 +81,17 @@ impl Leases {
         }
     }
 
-    /// Note which session is the client's own, for the rule "own changes". From the command `first` on, the client
-    /// itself drops what the commands of this session touch, so it need not be told about them. This holds as long as
-    /// the client's present lease lasts.
+    /// Note which session is the client's own. From the command `first` on, the client itself drops what the commands
+    /// of this session touch, so it need not be told about them (the rule "own changes" of the [parent module](super)).
+    /// This holds as long as the client's present lease lasts.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
         self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
     }
 
     /// Make this node get or keep a lease. Returns until when it may answer reads by itself. `None`: it may not now.
     fn request_own_lease(&self) -> Option<Instant> {
-        // `request_permit` also notices if a suspension of the machine has ended this node's lease, whereas `own_end`
-        // looks only at the monotonic clock.
+        // The monotonic clock stands still while the machine is suspended, so `own_end` alone would take a lease that
+        // has ended meanwhile for valid. `request_permit`, the check that precedes a read, notices a suspension.
         let may_answer = self.request_permit().is_some();
         if may_answer { self.own_end() } else { None }
     }

@@ -1,8 +1,11 @@
 //! The data of leases, which arriving entries, readers and the tasks of leases all change.
 //!
-//! An entry passes these stages on a node. It is *received* when the log is about to write it, and *examined* when the
-//! node knows what it touches. It is *heard* when the node's clients have dropped that from their caches. A follower
-//! then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply it.
+//! A [lease](super) lets a node answer reads from its state, and a client from its cache. So no entry may be applied
+//! while a holder of a lease still gives answers that the entry *touches*, which means that it may outdate them.
+//!
+//! An entry therefore passes these stages on a node. It is *received* when the log is about to write it, and *examined*
+//! when the node knows what it touches. It is *heard* when the node's clients have dropped that from their caches. A
+//! follower then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply it.
 
 use super::clients::Clients;
 use super::holders::Holders;
@@ -25,10 +28,11 @@ pub(super) struct LeaseTable {
     pub(super) lease: Option<NodeLease>,
     /// Identifies this run of the process to the leader.
     pub(super) run: u64,
-    /// The last entry that this node has reported to the leader as heard.
+    /// The last entry that this node has reported to the leader as heard. The report may still be on its way.
     pub(super) reported: u64,
-    /// The last entry whose report is not repeated, because the leader has answered the report, or the response to an
-    /// append has carried it. If such a response is lost, the next renewal of the lease makes up for the report.
+    /// The last entry whose report need not be sent again. A report travels either in a separate request, and counts
+    /// here when the leader has answered, or in the response to an append, and counts here at once. If such a response
+    /// is lost, the next renewal of the lease makes up for the report.
     pub(super) delivered: u64,
     /// When new entries must be reported in a separate request, unless the response to an append carries their report
     /// earlier. `None`: at once.
@@ -47,7 +51,8 @@ pub(super) struct LeaseTable {
 #[derive(Clone, Copy)]
 pub(super) struct NodeLease {
     pub(super) term: u64,
-    /// Nothing is answered before this entry is applied.
+    /// The end of the leader's log when the lease began. The leader has announced entries up to there without waiting
+    /// for this node, so this node answers no read under the lease before it has applied this entry.
     pub(super) first: u64,
     /// When the request for the last renewal was sent.
     pub(super) since: Instant,

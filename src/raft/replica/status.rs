@@ -28,6 +28,7 @@ impl Replica {
             snapshot: metrics.snapshot.map_or(0, |id| id.index),
             purged: metrics.purged.map_or(0, |id| id.index),
             log_bytes: self.parts.log.bytes_on_disk(),
+            // The result of the last comparison of this state's hash with those of the peers.
             compared: self.compared.lock().clone(),
             scrub: self.scrub.status(&self.parts),
             free_bytes: self.parts.disks.free_space().free,
@@ -87,8 +88,8 @@ impl Replica {
     }
 
     /// Request a pass of the scrub, which reads and verifies everything that is stored here, now and at full speed.
-    /// Without `repair`, the pass only reports damage. Returns the number of the pass, which
-    /// [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
+    /// Without `repair`, the pass only reports damage. Returns the number of the pass: the pass is done when the
+    /// counter [`crate::ScrubStatus::demand_done`] has reached that number. `None`: too many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
         self.scrub.demand(repair)
     }
@@ -102,8 +103,9 @@ impl Replica {
         }
     }
 
-    /// Leader only: the bytes that may be promised to mounts with write-behind, for changes that they send later. These
-    /// bytes must fit on the witnesses too, because a witness has to keep the bodies if a data node fails.
+    /// Leader only: the space for mounts with write-behind. Such a mount confirms a write to its program before sending
+    /// it, so the leader must promise space in advance. Unlike [`Replica::writable_bytes`], these bytes must fit on the
+    /// witnesses too, because a witness has to keep the bodies if a data node fails.
     pub fn reservable_bytes(&self) -> u64 {
         // As in `writable_bytes`, the proposals that are not in the log yet are not subtracted.
         let bytes_in_flight = 0;

@@ -40,8 +40,10 @@ pub(super) async fn create_parts(
     let log_failure = failure.clone();
     log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
 
-    // The peers are created before the Raft snapshot is loaded, because a damaged one is fetched from a peer.
+    // The peers are created before the Raft snapshot is loaded, because a damaged one is fetched from a peer. They need
+    // the admission, which checks in each handshake that the other node's disk was not emptied, and is no old copy.
     let admission = Arc::<AdmissionControl>::default();
+    // All parts share this handle for openraft's metrics. It is connected to openraft later, when that has started.
     let metrics = admission.metrics.clone();
     let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
 
@@ -63,7 +65,8 @@ pub(super) async fn create_parts(
     if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
         entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
     }
-    // The state records the starts of all nodes. From now on, the admission checks each connecting node against them.
+    // The state records the starts of all nodes. From now on, the admission checks each connecting node against these
+    // records. `set` cannot fail, because this is the first call on a new cell.
     let _ = admission.published.set(published.clone());
 
     let parts = Arc::new(Parts {

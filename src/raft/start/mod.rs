@@ -6,8 +6,8 @@
 //! 2. Start openraft, which replays the committed entries after the Raft snapshot.
 //! 3. Spawn the background [`tasks`], which run until the replica stops.
 //!
-//! The node does not take part in elections yet when the start returns. One of the tasks first asks the other
-//! members to admit this process.
+//! The node does not take part in elections yet when the start returns. One of the tasks first asks the other members
+//! to [admit](crate::members::admission) this process: to check that its disk was not emptied, and is no old copy.
 
 mod components;
 mod tasks;
@@ -36,7 +36,9 @@ use tokio::sync::{Mutex, Semaphore, watch};
 
 impl Replica {
     /// Load the newest Raft snapshot, replay the entries after it that are known to be committed, and start Raft.
-    /// `members` gives the addresses of the nodes, which are used until this node knows a membership.
+    ///
+    /// `members` gives the addresses of the nodes, which are used until this node knows a membership. `timing` has the
+    /// durations of heartbeats and elections, and `tuning` says when to write Raft snapshots and how much log to keep.
     pub async fn start_tuned<A: Into<NodeAddress>>(
         own: Identity,
         log: Log,
@@ -70,11 +72,13 @@ impl Replica {
         tuning: Tuning,
     ) -> anyhow::Result<Replica> {
         let node = own.node.context("a replica needs a node id")?;
+        // `start` identifies this start of the node to the other members, among other things by a random number, `run`.
         let start = own.start;
         let (parts, loaded) = create_parts(own, node, log, members, timing).await?;
         let raft = start_raft(&parts, loaded, timing).await?;
 
         let (report_leader, leader) = watch::channel(None);
+        // A task compares the hash of this node's state with those of the peers, and puts the result here for `status`.
         let last_comparison = Arc::default();
         spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&last_comparison));
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));

@@ -1,4 +1,18 @@
 //! The background tasks of a replica, which begin when openraft has started, and run until the replica stops.
+//!
+//! | task | what it does |
+//! |---|---|
+//! | [`Housekeeping`] | writes Raft snapshots, purges the log, and reclaims disk space |
+//! | [`compare`] | compares the hash of this node's state with those of the peers |
+//! | [`dead_bodies`] | frees the data of deleted files if this node is too full to catch up |
+//! | [`join_elections`] | enables elections when the members have admitted this process |
+//! | [`downtime`](crate::members::downtime) | records the last stamp, so that time without a leader can be counted |
+//! | `send_announcements` | as the leader, tells the nodes with a [lease](crate::leases) how far they may apply |
+//! | `keep_lease` | as a follower, keeps a lease from the leader while this node serves reads |
+//! | `run_previews` | applies entries early to a copy of the state, to learn which cached answers they outdate |
+//! | [`succession`] | starts an early election when the leader's process has ended |
+//! | [`hung_disk`] | warns if the disk hangs, and then transfers leadership |
+//! | [`watch_raft`] | publishes who leads, and reports a failure of openraft |
 
 use crate::base::errors::ReplicaFailure;
 use crate::base::settings::{Timing, Tuning};
@@ -14,8 +28,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Spawn the background tasks. `run` identifies this start of the node. One task compares the hash of this node's state
-/// with those of the peers, and stores the result in `last_comparison`.
+/// Spawn all tasks but [`watch_raft`]. `run` is the random number that identifies this start of the node. [`compare`]
+/// stores its results in `last_comparison`.
 pub(super) fn spawn_tasks(
     raft: &Raft,
     parts: &Arc<Parts>,
@@ -36,8 +50,9 @@ pub(super) fn spawn_tasks(
     spawn(raft, parts, hung_disk::run);
 }
 
-/// Get this process admitted, and then enable elections, which openraft's configuration has left off. Afterwards, keep
-/// introducing the process to the members, whose rejection tells it if its node was removed.
+/// A node whose disk was emptied, or is an old copy, has forgotten its votes. So openraft starts with elections turned
+/// off, and this task turns them on when a majority has checked and *admitted* this process. Afterwards, the task keeps
+/// introducing the process to the members: if the node was removed, the process learns that from their rejection.
 async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let Parts { own, peers, admission, .. } = &*parts;
     let is_admitted = admission.be_admitted(peers, *own).await;

@@ -69,6 +69,7 @@ impl History {
             && let Some((_, event)) = kept.events.pop_front()
         {
             kept.bytes -= event.bytes();
+            // The dropped event's entry is incomplete now, so a watcher can get only the entries after that one.
             kept.complete_after = event.index;
         }
     }
@@ -101,7 +102,8 @@ impl History {
                 }
 
                 let found = kept.read(top, after, except)?;
-                // `read` stops before the end of the history only if the answer is full.
+                // `found.through` is the last entry that `read` has looked at. It is before the end of the history
+                // only if the answer has reached a limit. The watcher then asks again from there.
                 let is_answer_full = found.through < kept.through;
                 if !found.events.is_empty() || is_answer_full || Instant::now() >= until {
                     return Ok(found);
@@ -123,6 +125,7 @@ fn skip_unrelated_entries(after: LogIndex, wakeup: Wakeup, newest: LogIndex) -> 
     match wakeup {
         // Any event that concerns the path would have woken the request.
         Wakeup::NotWoken => after.max(newest),
+        // `entry` is the first one that may concern the path, so the request must read after the entry before it.
         Wakeup::ByEvent { entry } => {
             let previous_entry = LogIndex(entry.0.saturating_sub(1));
             after.max(previous_entry)

@@ -1,5 +1,8 @@
 //! The requests that wait for events, by the path that they watch.
 //!
+//! An *event* says that an entry has changed a file. A watcher, such as `keelfs watch`, asks the node's
+//! [history](super) for the events at or below a path, and its request waits here if there are none yet.
+//!
 //! An event wakes only the requests that it may concern. For example, a write to `/a/b` wakes the watchers of `/a/b`,
 //! of `/a` and of the root, but not those of `/c`. A woken request that waits again needs a new [`Subscription`].
 
@@ -17,7 +20,8 @@ pub(super) enum Wakeup {
     NotWoken,
     /// `entry` has the first event that may concern the watched path.
     ByEvent { entry: LogIndex },
-    /// The history was restarted, which drops its [`WaitingRequests`].
+    /// A Raft snapshot has replaced the state. The history then *restarts*: it drops its events and its
+    /// [`WaitingRequests`].
     ByRestart,
 }
 
@@ -34,7 +38,8 @@ impl Subscription {
         let _ = timeout_at(until.into(), self.0.changed()).await;
     }
 
-    /// The caller must hold the history's lock, so that the request is not woken meanwhile.
+    /// What has woken the request so far. The caller must hold the history's lock, so that the request is not woken
+    /// meanwhile.
     pub(super) fn wakeup(&self) -> Wakeup {
         let is_sender_dropped = self.0.has_changed().is_err();
         match *self.0.borrow() {
@@ -69,14 +74,16 @@ impl WaitingRequests {
             if self.is_empty() {
                 return;
             }
-            // The watchers of the path itself, and of each directory above it.
+            // The watchers of the path itself, and of each directory above it. For `/a/b`, these prefixes are the empty
+            // path, which stands for the root, `/a` and `/a/b`.
             let component_ends = (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
             for end in component_ends {
                 self.wake_path(&path[..end], event);
             }
-            // The watchers below the path, if a whole subtree moves. Waking a path removes it from the map, so each
-            // round finds the next one. The test of the prefix also wakes `/ab` when `/a` moves. Such a request finds
-            // no event, and waits again.
+            // The watchers below the path, if a directory was renamed, or everything in it may have changed. The paths
+            // with this prefix follow `path` in the sorted map. Waking a path removes it from the map, so each round
+            // finds the next one. The prefix also matches `/ab` when `/a` moves. Such a request finds no event, and
+            // waits again.
             while event.moves_subtree()
                 && let Some((next, _)) = self.0.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)

@@ -1,10 +1,14 @@
-//! The two rules that the voters must meet after a change:
+//! Refuses a change of the membership that would block the cluster, or leave old data on too few disks.
 //!
-//! * A majority responds, and can store changes. For example, if one of three voters is down, no other one may be
-//!   removed: the two remaining voters could commit nothing.
-//! * The data nodes outnumber the witnesses, and a majority has the bodies that witnesses have freed, or can get them.
+//! Before it promotes, moves or removes a member, the leader checks the voters that the cluster would have afterwards:
 //!
-//! The parameter `what` describes the change for the text of a refusal, as in "removing node 3".
+//! * A majority must respond, and be able to store entries. For example, if one of three voters is down, no other one
+//!   may be removed: the two remaining voters could commit nothing.
+//! * Witnesses vote, but free old bodies. So the data nodes must outnumber the witnesses, and a majority of the voters
+//!   must have the bodies that witnesses have freed, or be able to get them.
+//!
+//! In each check, the parameter `voters` is the future voters, whereas `self.voters` is the present ones. `what`
+//! describes the change for the text of a refusal, as in "removing node 3".
 
 use super::errors::{MemberError, listed};
 use super::view::MembershipView;
@@ -39,7 +43,8 @@ impl MembershipView {
             return Ok(());
         }
         // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that
-        // a majority of the future voters can store the change itself.
+        // a majority of the future voters can store the one entry that changes the membership. Even a full member can
+        // do that, in the space that its log has set aside, if the member lacks no earlier entry.
         let is_blocked_already = !self.voters.have_majority(|node| self.ready.contains(&node));
         let able_to_store_change = voters.iter().filter(|node| self.can_store_membership(**node)).count();
         if is_blocked_already && able_to_store_change > voters.len() / 2 {
@@ -61,7 +66,8 @@ impl MembershipView {
             return Ok(());
         }
         must_outnumber(data_nodes.len(), voters.len() - data_nodes.len(), what, SHRINK_ADVICE)?;
-        // A data node that lacks the bodies can fetch them from its peers, but only if it is running.
+        // `covering` is the data nodes that are known to have the freed bodies. Any other data node can fetch them from
+        // its peers, but only if it is running.
         let not_covering = &data_nodes - &self.covering;
         let without_bodies = &not_covering - &self.responding;
         if data_nodes.len() - without_bodies.len() > voters.len() / 2 {

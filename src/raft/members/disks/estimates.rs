@@ -1,8 +1,11 @@
 //! How much space the leader expects each member to have.
 //!
-//! In each response to an append, a follower reports how many bytes it can still write, and which entry it had written
-//! last when it measured that. From these free bytes, the leader subtracts the entries that the follower has yet to
-//! write, and the commands *in flight*: those that the leader has accepted and not answered yet.
+//! The leader [refuses a command](super) that would not fit on the disks before proposing it, so that no change is left
+//! half done. For that, it must predict the space of the other members.
+//!
+//! In each response to an append, a follower reports how many bytes it can still write (`free`), and its last durable
+//! entry when it measured that (`durable`). From the free bytes, the leader subtracts the later entries of its own log,
+//! and the commands *in flight*: those that the leader has accepted and not answered yet.
 //!
 //! For example, a follower has reported 100 MiB at entry 40. The leader's log has 30 MiB after that entry, and 10 MiB
 //! are in flight. The leader then expects 60 MiB.
@@ -44,7 +47,8 @@ impl Disks {
         Some(report.free.saturating_sub(unwritten).saturating_sub(in_flight))
     }
 
-    /// Whether the node has reported space on its disk.
+    /// Whether the node has reported recently, and will not be full after it has stored this node's whole log. The
+    /// commands in flight are not counted.
     pub fn has_space(&self, node: NodeId) -> bool {
         self.free_at(node, 0).is_some_and(|free| free >= FULL_BYTES)
     }
@@ -62,8 +66,8 @@ impl Disks {
         witnesses.into_iter().filter_map(|node| self.free_at(node, in_flight)).min().unwrap_or(u64::MAX)
     }
 
-    /// The bytes that a majority has space for, as far as this node knows. A voter without a recent report counts as
-    /// full. Before there are voters, only this node's disk counts.
+    /// The bytes that a majority has space for, as far as this node knows: with 10, 20 and 30 MiB on three voters,
+    /// 20 MiB. A voter without a recent report counts as full. Before there are voters, only this node's disk counts.
     pub fn writable(&self, voters: &Voters) -> u64 {
         if voters.is_empty() {
             self.free_space().free

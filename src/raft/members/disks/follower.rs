@@ -41,6 +41,7 @@ impl Disks {
             return Some(accepted);
         }
         let space = self.free_space();
+        // `with_reserve` is the free space with the reserve except for its last segment, and `all` with all of it.
         let usable = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
         let fits = accepted_before + bytes <= usable;
         self.known.lock().refused = (!fits).then(Instant::now);
@@ -50,7 +51,8 @@ impl Disks {
         fits.then_some(accepted)
     }
 
-    /// Note that this node had no space for entries or a Raft snapshot of the leader.
+    /// Note that this node had no space for entries or a Raft snapshot of the leader. That wakes the task that frees
+    /// the data of deleted files ([`crate::repair::dead_bodies`]).
     pub fn note_shortage(&self) {
         self.shortage.notify_one();
     }
@@ -60,8 +62,8 @@ impl Disks {
         self.shortage.notified().await;
     }
 
-    /// Whether this node lags behind for lack of space: the largest message with entries would not fit, or the node has
-    /// recently refused entries.
+    /// Whether this node lags behind for lack of space: the largest message with entries would not fit even with the
+    /// part of the reserve that bodies may use, or the node has recently refused entries.
     pub fn lags_behind(&self) -> bool {
         self.free_space().with_reserve < FRAME_BODY_BYTES_MAX as u64
             || self.known.lock().refused.is_some_and(|at| at.elapsed() < LAGGING_TIME)

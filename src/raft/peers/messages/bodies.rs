@@ -1,8 +1,11 @@
-//! The bulk data in a message body: the bodies of log entries, or the items of a Raft snapshot.
+//! How bulk data is laid out in a [message](super) between nodes.
 //!
-//! The bodies of entries follow each other without separators, because the header gives their lengths. For example,
-//! three entries with the bodies "ab", "" and "c" travel as the lengths 2, 0 and 1, and the message body "abc". An item
-//! follows its own length instead.
+//! A message has a *header*, which is a serialized value, and a *message body* of plain bytes. Both travel in one
+//! *frame*, whose size is limited. The message body carries one of two kinds of data:
+//!
+//! * The bodies of log entries, without separators, because the header gives their lengths. For example, three entries
+//!   with the bodies "ab", "" and "c" travel as the lengths 2, 0 and 1, and the message body "abc".
+//! * *Items*, the pieces into which a state is split for a Raft snapshot. Each item follows its own length, of 4 bytes.
 
 use crate::base::types::body_length;
 use bytes::{Buf, BufMut, Bytes, BytesMut};

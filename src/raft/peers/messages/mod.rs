@@ -60,16 +60,20 @@ pub const HASH_AT: u8 = 11;
 /// Asks for the next items of the receiver's state. Request: how many of these requests the sender has made before in
 /// this transfer, so 0 begins a transfer. Response: [`FetchedState`], with the items in the message body.
 pub const FETCH_STATE: u8 = 12;
-/// Asks for admission. Request: the membership that the sender knows. Response: the membership that the receiver knows.
-/// The handshake of the connection has exchanged all else that admission needs.
+/// Asks for *admission*, the members' check of a starting node before it may vote. Request: the membership that the
+/// sender knows. Response: the membership that the receiver knows. The handshake of the connection has exchanged all
+/// else that admission needs.
 pub const INTRODUCE: u8 = 13;
-/// Request: the newest format of the state that the sender reads. Response: the newest one that the receiver reads.
+/// The leader asks which formats of the state a member can read, so that it raises the format only when all can follow.
+/// Request: the newest format that the sender reads. Response: the newest one that the receiver reads.
 pub const FORMAT_READ: u8 = 14;
-/// A new leader asks how much time has passed without a leader, during which the cluster time has stood still.
-/// Request: the term of the last stamped entry. Response: the cluster time of the last stamp that the receiver has
-/// seen, plus the time that has passed since then. `None`: the receiver's last stamp is not of that term.
+/// A new leader asks how much time has passed without a leader. Only the *stamps* that leaders put on entries advance
+/// the cluster time, so it has stood still meanwhile. Request: the term of the last stamped entry. Response: the
+/// cluster time of the last stamp that the receiver has seen, plus the time that has passed since then. `None`: the
+/// receiver's last stamp is not of that term.
 pub const TIME_PASSED: u8 = 15;
-/// From a node with readers to the leader. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
+/// A node that serves reads asks the leader for a [lease](crate::leases) or returns it, and reports which entries it
+/// has heard. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
 /// The leader asks a data node how far its snapshot reaches, to decide how far the horizon ([`HORIZON`]) may rise.
 /// Request: the index that the leader wants covered. If the receiver has applied that entry and its newest snapshot
@@ -82,8 +86,8 @@ pub const HORIZON: u8 = 18;
 /// A node with a full disk asks which bodies it may free. Request: the indexes of entries. Response: those of the
 /// entries that the receiver has applied, and whose bodies are *dead*, which means that no file refers to them.
 pub const DEAD_BODIES: u8 = 19;
-/// Request: the index of an entry. Response: the disk space, in bytes, of the bodies from that entry on that are not
-/// dead.
+/// A node with a full disk asks how much space it needs to catch up. Request: the index of an entry. Response: the disk
+/// space, in bytes, of the bodies from that entry on that are not dead.
 pub const LIVE_BYTES: u8 = 20;
 
 /// A message with this header.

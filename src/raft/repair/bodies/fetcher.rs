@@ -1,5 +1,9 @@
 //! Asks peers for bodies, and stores them durably in the log.
 //!
+//! A node needs [bodies of its peers](super) when it receives a Raft snapshot, which refers to bodies but does not
+//! contain them, and when one of its own bodies is damaged. A peer may reply that a body is *dead*: a committed entry
+//! has removed the last reference to it, so the node can do without it.
+//!
 //! A [`Fetcher`] asks one node after the other. For example, node 2 sends body 41, but cannot read body 42. The fetcher
 //! stores body 41, and asks node 3 only for body 42. A body is *settled* when it is stored, or known to be dead.
 
@@ -40,9 +44,10 @@ impl Fetcher {
     /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
     /// indexes of those that turn out to be dead.
     ///
-    /// Purged entries are committed, so the indexes `maybe_uncommitted` must all be above the last purged entry.
-    /// `retention` tells a witness its horizon. `report_remaining` is called before each request, with the bytes of
-    /// files that remain to be asked for.
+    /// * At the indexes `maybe_uncommitted`, this log's entries may differ from the committed ones, so the bodies of
+    ///   these entries do not count as present. Purged entries are committed, so the range must begin above them.
+    /// * `retention` tells a witness its *horizon*, the index up to which it needs no bodies.
+    /// * `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
     ///
     /// If no node can send one of the bodies, this fails, but fetches the other bodies first. So one damaged file does
     /// not leave the other files with a copy less.
@@ -56,6 +61,7 @@ impl Fetcher {
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
         let used_bytes = |index| state.used_bytes(LogIndex(index));
+        // This looks at all remaining bodies. `compute` lets the node's other tasks go on meanwhile.
         let missing_bytes_from = |log: &Log, from| {
             compute(|| all_missing(log, state, from, maybe_uncommitted.clone()).map(used_bytes).sum())
         };
@@ -71,7 +77,8 @@ impl Fetcher {
             }
             report_remaining(remaining);
 
-            // Ask only for as many bytes as one response holds, so that even a slow link shows progress.
+            // `missing` returns only the next few hundred of the missing bodies. Of those, ask only for as many bytes
+            // as one response holds, so that even a slow link shows progress.
             let mut wanted = Vec::new();
             let mut wanted_bytes = 0;
             for index in missing(&self.log, state, from, maybe_uncommitted.clone()).await? {
@@ -164,7 +171,8 @@ impl Fetcher {
         mut contents: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
-        // The log sets some segments aside for a full disk. Fetched bodies may use all but one of them.
+        // The log sets some segments aside for a full disk. Fetched bodies may use all but one of these segments, which
+        // is the space that `with_reserve` counts.
         if self.log.free_space().with_reserve < contents.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }
@@ -180,6 +188,7 @@ impl Fetcher {
                         );
                         continue;
                     }
+                    // The write begins now. Only the wait for its durability is put off until after the loop.
                     let log = &self.log;
                     imports.push(durable(move |done| log.import_body(index, bytes, done)));
                 }

@@ -1,6 +1,9 @@
 //! Reports the bodies that were missing when `keelfs recover` restarted the cluster ([`lost`]).
 //!
-//! The status lists such a body with the files that have data in it, until the user has deleted these files.
+//! A recovery continues from one remaining node. If that node was still catching up, files may refer to bodies that it
+//! has never received. `keelfs recover` records on disk how many bodies are *lost* in this way, and the range of log
+//! indexes `within` which they lie. After each start, the node searches that range. The status then lists each lost
+//! body with the files that have data in it, until the user has deleted these files.
 
 use super::findings::{FINDINGS_MAX, files_of};
 use super::handle::{LostBodies, ScrubHandle};
@@ -19,8 +22,9 @@ impl ScrubHandle {
     /// Report the bodies that a recovery has lost, until their files are deleted.
     pub(super) async fn report_lost(&self, parts: &Parts) -> io::Result<()> {
         let Some(range) = lost::load(&parts.log).await else { return Ok(()) };
+        // Until the search is done, the status shows only the recorded count.
         *self.lost.lock() = LostBodies { count: range.count, findings: Vec::new() };
-        // Only a state that has applied these entries tells which files need their bodies.
+        // Only a state that has applied all entries of the range tells which files need their bodies.
         parts.published.watch().wait_for(|applied| applied >= range.within.end()).await.map_err(io_error)?;
         let log = parts.log.clone();
         let state = parts.published.state();
@@ -36,6 +40,7 @@ impl ScrubHandle {
             *self.lost.lock() = LostBodies { count: bodies.len() as u64, findings };
             // Finding the files of a body looks at all extents, so the pause grows with the time that this took.
             tokio::time::sleep(LOST_INTERVAL.max(10 * begun.elapsed())).await;
+            // Like `blocking`, `compute` keeps slow work from delaying other tasks, but its closure may borrow.
             compute(|| bodies.retain(|index| parts.needs_body(*index)));
         }
         // No file needs a lost body any more, so end the report, and clear the record on disk.

@@ -1,7 +1,8 @@
 //! Builds the [`MembershipView`]: the membership, with which members respond and how far they lag.
 //!
-//! A member that responded a second ago may be dead by now. So before a change, the leader builds a *fresh* view, in
-//! which only new responses count. The [`Roster`] for users needs no such wait.
+//! Before the leader changes the membership, it checks in a view that the future voters could still commit entries.
+//! But a member that responded a second ago may be dead by now. So the leader builds a *fresh* view for that, in which
+//! only new responses count. The [`Roster`], the list of members that users see, needs no such wait.
 
 use crate::members::changes::MembershipView;
 use crate::replica::Replica;
@@ -28,7 +29,8 @@ impl Replica {
         suffices: impl Fn(&MembershipView) -> bool,
     ) -> Result<MembershipView, TryError> {
         let begun = Instant::now();
-        // A member that is down never responds, so the wait is limited. This is the longest election timeout.
+        // A member that is down never responds, so the wait is limited to the longest election timeout. `silence_max`,
+        // the silence after which a member counts as dead, is two such timeouts.
         let patience = self.silence_max / 2;
         loop {
             self.leading()?;

@@ -1,7 +1,9 @@
 //! Lets the leader recognize a late request even in an idle cluster.
 //!
-//! Each attempt carries the newest cluster time that its client knows. The attempt is *late* if that time is too old,
-//! or precedes the last *barrier*, a moment at which some client lost a lock ([`crate::base::barrier`]).
+//! A command that the network has delayed must not take effect long after it was sent: its client may have lost a lock
+//! meanwhile. So each request carries the newest cluster time that its client knows. The leader refuses the request as
+//! *late* if that time is too old, or precedes the last *barrier*, a moment at which some client lost a lock
+//! ([`crate::base::barrier`]). A *tick* is an entry that only advances the cluster time.
 
 use crate::base::types::LeaderId;
 use crate::replica::Replica;
@@ -23,8 +25,10 @@ impl Replica {
     ///
     /// The leader's own clock has run on, and stamps the tick with 160 s. After the tick, the request is late.
     pub(super) async fn tick_if_late(&self, leader: LeaderId, client_time: ClusterTime) -> Result<(), TryError> {
+        // A new leader must set its clock for this term before it reads the clock.
         self.begin_time(leader).await?;
         let applied = self.state().cluster_time();
+        // `peek` never returns less than `applied`, so the subtraction below cannot overflow.
         let now = self.clock.peek(leader.term, applied, Instant::now());
         // While a session or a file can expire soon, the log gets an entry every `TICK_INTERVAL`, and the time of the
         // state is recent enough. If that time is more than two intervals old, the cluster is idle.

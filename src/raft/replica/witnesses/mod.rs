@@ -103,7 +103,8 @@ impl Replica {
             }
             // The transfer needs votes, and a voter gives none for a moment after its restart.
             self.wait_for_restarted_voters().await;
-            // It is not enough that the successor does not count as dead yet: it must have responded more recently.
+            // A member counts as dead only after `silence_max` without a response. A successor must meet a stricter
+            // limit, because a transfer to a node that has just died would fail.
             let responded_within = self.silence_max / 2;
             let view = self.view(responded_within);
             let is_able =
@@ -126,6 +127,7 @@ impl Replica {
             until_next(INTERVAL).await;
             let state = self.state();
             let began = Instant::now();
+            // On a witness, this is the index just above the horizon.
             let first = self.parts.retention.first_needed(&state);
             let range = (first, state.applied());
             if !self.is_witness() || counted == Some(range) {

@@ -1,7 +1,8 @@
 //! Keeps a node working when its disk fills up.
 //!
-//! Each round measures the disk, and a leader whose disk is full transfers leadership to a node with space. Beside the
-//! rounds, the node refills the space that the log sets aside for a full disk.
+//! [Housekeeping](super) runs a *round* of checks twice a second. Each round measures the disk, and a leader whose disk
+//! is full transfers leadership to a node with space. A separate loop refills the *reserve*, the space that the log
+//! sets aside for a full disk.
 
 use super::task::{Housekeeping, INTERVAL, LastRounds};
 use crate::base::blocking::{blocking, io_error};
@@ -12,14 +13,15 @@ use crate::members::voters::Voters;
 use crate::parts::Parts;
 use std::time::Duration;
 
-/// How often the *reserve*, the space that the log sets aside for a full disk, is checked while entries arrive. An idle
-/// node checks it every [`INTERVAL`].
+/// How often the reserve is checked while entries arrive. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Housekeeping {
-    /// Measure the disk, and log when it has become full or has space again.
+    /// Measure the disk, and log when it has become full or has space again. `last` has the result of the previous
+    /// round, and gets that of this one.
     pub(super) fn measure_disk(&self, last: &mut LastRounds) {
         let is_full = self.parts.disks.is_full();
+        // Only a witness has a horizon, the index up to which it frees all bodies.
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (last.is_full, is_full) {
             (false, true) if is_witness => {
@@ -41,7 +43,7 @@ impl Housekeeping {
         let Parts { own, log, disks, published, catching_up, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
-        // A member that is full, or too silent to report its space, is not catching up.
+        // Leave out the members that are full, or have not reported their space lately: they are not catching up.
         lags.retain(|node, _| disks.has_space(*node));
         catching_up.note_lags(*own, &lags);
     }
@@ -64,6 +66,7 @@ impl Housekeeping {
         let bytes_in_flight = 0;
         let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
         let is_attempt_running = should_transfer && disks.begin_transfer();
+        // The successor must be a voter that has responded within `SILENT_AFTER`, and has space.
         if (is_attempt_running || disks.is_transferring())
             && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
         {

@@ -1,12 +1,15 @@
 //! Decides up to which entry the log is purged.
 //!
-//! The entries that the Raft snapshot covers are no longer needed for a restart. But the last ones are kept, so that a
-//! follower that was down for a short time can catch up with entries.
+//! The entries that the Raft snapshot covers are no longer needed for a restart, so [housekeeping](super) asks openraft
+//! to *purge* them: to remove them from the log, except for their bodies. But the last ones are kept, so that a
+//! follower that was down for a short time can catch up with entries. For example, with a snapshot at entry 5000, the
+//! log is purged up to entry 4000 if the entries are small, and at most up to entry 4900 if they are large.
 //!
-//! openraft panics if an entry is purged before it is applied (its issue 2116). In 0.10.2, the purges of this task
-//! cannot cause that. A snapshot covers only applied entries, and a triggered purge never passes the snapshot, and
-//! waits until the snapshot exists (`Condition::Snapshot`). Before a purge, openraft also drops any pending replies to
-//! the proposers of the purged entries. The entries that are kept are a further margin.
+//! openraft panics if an entry is purged before it is applied (its issue 2116). With openraft 0.10.2, housekeeping
+//! cannot cause that. A snapshot covers only applied entries, and openraft never purges beyond the snapshot on request,
+//! and waits until the snapshot exists (`Condition::Snapshot`). Before a purge, openraft also drops any pending replies
+//! to the proposers of the purged entries. As a further margin, the kept entries are counted back from the last applied
+//! entry, should that be before the snapshot.
 
 use super::task::Housekeeping;
 
@@ -14,9 +17,9 @@ use super::task::Housekeeping;
 const SHORT_KEEP_ENTRIES: u64 = 10;
 
 impl Housekeeping {
-    /// The last entry that may be purged. The entries just before the snapshot are kept for followers that lag: between
-    /// `keep_entries_min` and `keep_entries` of them, depending on their size. While space is short, only a few are
-    /// kept.
+    /// The last entry that may be purged, if the newest snapshot is at the index `snapshot`. Between `keep_entries_min`
+    /// and `keep_entries` entries before it are kept, depending on their size. Only a few are kept if space `is_short`,
+    /// which means that the disk is full or nearly full.
     pub(super) fn purge_point(&self, snapshot: u64, is_short: bool) -> u64 {
         let end = snapshot.min(self.parts.published.applied().0);
         if is_short {

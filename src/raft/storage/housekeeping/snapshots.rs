@@ -3,6 +3,9 @@
 //! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. If the state
 //! is large, each node then waits for its own *slot* of time, so that the nodes are not all slowed down at once
 //! ([`crate::storage::schedule`]). A leader also needs a new snapshot if the old one lacks its address.
+//!
+//! [Housekeeping](super) asks in each of its *rounds*, twice a second. The parameter `last` is what the rounds have
+//! found so far, such as whether space is *short*: whether the disk is full or nearly full.
 
 use super::task::{ComparedIndexes, Housekeeping, LastRounds};
 use crate::base::blocking::compute;
@@ -80,12 +83,15 @@ impl Housekeeping {
         // A snapshot contains only applied entries. So a new one helps only if the entry of the current membership is
         // after the old snapshot, and is applied already.
         let has_changed_since_snapshot = (snapshot + 1..=published.applied().0).contains(&membership_index);
+        // The comparison below reads the disk. So `same_address` remembers a snapshot and a membership that were found
+        // to give this node the same address, and later rounds skip that pair.
         let indexes = ComparedIndexes { snapshot, membership: membership_index };
         let is_known_to_agree = last.same_address == Some(indexes);
         if !metrics.state.is_leader() || !has_changed_since_snapshot || is_known_to_agree {
             return false;
         }
 
+        // This function is not async, so it reads the disk in `compute`, which lets the node's other tasks go on.
         let (stored, (free_bytes, snapshot_bytes)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Ok(Some(stored)) = stored else { return false };
         let Ok(meta) = stored.snapshot_meta() else { return false };
@@ -96,6 +102,7 @@ impl Housekeeping {
         !agrees && free_bytes >= snapshot_bytes
     }
 
+    /// The facts that determine this node's slot. The members take their turns by `rank`, the order of their ids.
     fn schedule(&self, state: &State) -> Schedule {
         let inodes = match state.answer(&Query::Usage) {
             Ok(Answer::Usage(usage)) => usage.inodes,

@@ -2,6 +2,9 @@
 //!
 //! A node that lacks purged entries has received the leader's Raft snapshot into a temporary file, and has fetched the
 //! bodies ([`crate::repair::install`]). Here the file becomes the newest Raft snapshot, and its state is published.
+//!
+//! The old state does not refer to the fetched bodies, so other tasks would free them as unused. To prevent that, the
+//! install holds the lock `space`, which a task needs to free bodies, until the new state is published.
 
 use super::Machine;
 use crate::base::blocking::{blocking, durable, io_error};
@@ -37,6 +40,8 @@ impl Machine {
         };
 
         let before = self.state.applied().0;
+        // The entries between the two states were never applied here. So only the hash after the last one is known,
+        // and the history of events for watchers must begin anew.
         self.parts.published.publish(&state, &[(state.applied(), state.hash())]);
         self.parts.published.history.restart(state.applied());
         // Tell the leases that the state was replaced, so that no client keeps an answer that the new state outdates.
@@ -45,6 +50,7 @@ impl Machine {
         }
         self.state = state;
         self.meta = meta.clone();
+        // If this node becomes the leader, it needs the last stamp to ask the voters how long the cluster was down.
         self.publish_loaded_stamp();
         // Only now does the published state refer to the new bodies, so other tasks may free unused bodies again.
         drop(space);
@@ -65,6 +71,9 @@ impl Machine {
         }
         self.save_applied_as_committed().await?;
 
+        // openraft has removed the contradicting entries with their bodies, so check again that the log has the bodies
+        // of the new state. Exempt are those below `first`, which a witness does not keep, and those in `may_lack`:
+        // bodies that later entries have made dead, and bodies of applied entries, which an install never fetches.
         let log = self.parts.log.clone();
         let first = self.parts.retention.first_needed(&state);
         let placed = blocking(move || {

@@ -1,4 +1,9 @@
-//! How a request reaches one peer, and how a failure is reported to openraft.
+//! How a request of openraft reaches one peer, and how a failure is reported to openraft.
+//!
+//! A node has several TCP connections to each peer, so that large messages delay no election. Each is a [`Link`] with
+//! one [`Purpose`]: `Control` for votes and heartbeats, `Append` for entries, and `Snapshot` for Raft snapshots.
+//! openraft knows nothing of links, and sends through a [`Connection`], which picks the link for each request. The
+//! [parent module](super) follows a request all the way.
 
 use crate::base::types::Types;
 use crate::parts::Parts;
@@ -50,8 +55,11 @@ impl Connection {
     }
 }
 
-/// Convert the error of a call for openraft. If the request may have arrived, openraft tries again at once. If there is
-/// no connection, or no usable response, the peer counts as unreachable, and openraft backs off.
+/// Convert the error of a call for openraft, which tries again at once after `Network`, and backs off after
+/// `Unreachable`.
+///
+/// `Network` is for a request that may have arrived: the link broke, the time ran out, or the peer sent a refusal. All
+/// other errors are `Unreachable`, such as a failure to connect, or a response that cannot be decoded.
 pub(super) fn rpc_error(error: io::Error) -> RPCError<Types> {
     match error.get_ref().and_then(|error| error.downcast_ref::<NetError>()) {
         Some(lost) if lost.may_have_arrived() => RPCError::Network(NetworkError::new(lost)),
