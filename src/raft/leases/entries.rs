@@ -1,8 +1,14 @@
 //! Following this node's log and state, to tell the clients what each entry touches.
 //!
-//! The storage reports each change of the log and of the state here. For example, the log receives entry 42, which
-//! appends to a file. The entry is then *examined*: [`touches`](super::touches) finds that it touches the file, and
-//! [`clients`](super::clients) queues that for the clients with a lease.
+//! A client with a [lease](super) caches answers, and must drop those that an entry *touches* (may invalidate) before
+//! the entry becomes visible. So the storage calls this file for each change of the log and of the state. For example:
+//!
+//! 1. The log *receives* entry 42, which appends to a file.
+//! 2. This node *examines* the entry: [`touches`](super::touches) finds that it touches the file, and
+//!    [`clients`](super::clients) queues that for the clients with a lease.
+//! 3. When the clients have dropped the file, this node has *heard* the entry, and sends the leader a *report* of that.
+//! 4. When all nodes with a lease, the *holders*, have reported the entry and it is committed, the leader *announces*
+//!    it, which lets all nodes apply it.
 
 use super::clients::Touched;
 use super::{CARRIED_REPORTS_FORMAT, Leases};
@@ -12,8 +18,9 @@ use keelfs_log::EntryId;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-/// How long a report waits for the response to an append, which could carry it. That response waits for the disk, so
-/// this limit keeps a holder's slow disk from delaying changes.
+/// A follower responds to the leader's append anyway, and that response can carry the report, which saves a message.
+/// But the response waits for the disk, and a holder's slow disk must not delay changes. So after this time, the report
+/// is sent by itself.
 const CARRY_TIME: Duration = Duration::from_millis(1);
 
 impl Leases {
@@ -37,11 +44,12 @@ impl Leases {
         table.clients.truncate(last.map_or(0, |id| id.index));
     }
 
-    /// Note that this node's state was replaced with a Raft snapshot that ends with `last`.
+    /// Note that this node's state was replaced with a Raft snapshot whose last entry is `last`.
     pub fn replace(&self, last: EntryId) {
         {
             let mut table = self.table.lock();
-            // If the Raft snapshot covers entries that this node has not examined, clients must drop everything.
+            // If the Raft snapshot covers entries that this node has not examined, they may have touched anything. So
+            // clients must drop everything.
             if table.touches.examined() < last.index {
                 table.clients.add(vec![Touched::anything(last.index)], Instant::now());
             }
@@ -55,7 +63,8 @@ impl Leases {
         {
             let mut table = self.table.lock();
             table.touches.forget_applied(self.published.applied().0);
-            // On the leader, the applied entries were announced just before. The nodes with a lease must learn that.
+            // If this node has given leases to other nodes, it has done so as the leader, which announces entries just
+            // before it applies them. So wake the task that tells the holders that they may apply the entries too.
             let has_holders = table.holders.nodes(Instant::now()).next().is_some();
             if has_holders {
                 self.announcement_wanted.notify_one();
@@ -71,8 +80,8 @@ impl Leases {
             let now = Instant::now();
             let touched = table.touches.examine(&self.published.state());
             table.clients.add(touched, now);
-            // What an entry touches may depend on the state before it, which `run_previews` computes. That work is
-            // needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
+            // `is_waiting`: what the next entry touches depends on the state before it, which `run_previews` computes.
+            // That work is needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
             if table.touches.is_waiting() && table.clients.any_has_lease(now) {
                 self.preview_wanted.notify_one();
             }

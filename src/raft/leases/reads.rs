@@ -1,9 +1,14 @@
 //! Answering a read from this node's state, without asking the leader.
 //!
-//! Only the trusted leader and a node with a lease may do that. Even their state may lack entries that are visible
-//! elsewhere. For example, this node has reported entry 42 as heard, and has applied only entry 41. Another node may
-//! show entry 42 already. So an answer that entry 42 touches waits until the entry is applied here. Other answers do
-//! not wait.
+//! Only a node with a [lease](super) may do that, and the leader while it is *trusted*, which means that no other node
+//! can be elected. Even their state may lack entries that are visible elsewhere:
+//!
+//! 1. This node has applied entry 41. It receives entry 42, which appends to a file, and so *touches* (may invalidate)
+//!    the answers about that file.
+//! 2. Its clients drop the file from their caches. This node has now *heard* entry 42, and *reports* it to the leader.
+//! 3. The leader *announces* entry 42, which lets all nodes apply it. Another node applies it, and shows the new size.
+//!
+//! So from step 2 on, an answer about the file waits until entry 42 is applied here. Other answers do not wait.
 
 use super::Leases;
 use super::table::{LeaseTable, NodeLease};
@@ -22,7 +27,8 @@ pub struct LocalAnswer<T> {
 
 /// Says that this node may answer reads by itself now, and on what terms.
 pub(super) struct ReadPermit {
-    /// Nothing is answered before this entry is applied.
+    /// Nothing is answered before this entry is applied. It is the last entry that the leader had when the lease began:
+    /// entries up to this one may have become visible without waiting for this node to hear them.
     first: u64,
     /// This node is the trusted leader. Otherwise it has a lease.
     leads: bool,
@@ -94,7 +100,8 @@ impl Leases {
         }
     }
 
-    /// The lease of this node, unless it has ended.
+    /// The lease of this node, unless it has ended. The clock stands still while the machine is suspended, so a lease
+    /// also counts as ended if the machine has slept since the last renewal was requested.
     pub(super) fn valid_lease(&self, table: &LeaseTable, now: Instant) -> Option<NodeLease> {
         table.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
@@ -110,10 +117,13 @@ impl Leases {
             Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => return Freshness::Cacheable,
             Ok(Some(last_missing)) => last_missing,
         };
-        // The state lacks entries that may touch the answer, but only those that somebody may have seen make it stale.
-        // The leader knows what it has announced. A follower must assume that each entry that it has heard is visible.
-        // The follower also needs `reported`, because `heard` can fall: without clients it counts all received entries,
-        // but once a client has a lease, only examined ones. The leader still relies on the earlier, higher report.
+        // `last_missing` is the last entry that may touch the answer, and that the state lacks. But only entries that
+        // somebody may have seen make the answer stale. The leader knows those: they are the ones it has announced.
+        //
+        // A follower must assume that every entry that it has heard is visible. `heard` alone is not enough for that,
+        // because it can fall. While no client has a lease, all received entries count as heard, say up to entry 45.
+        // Once a client has a lease, an entry counts only if this node knows what it touches, say up to entry 43. But
+        // the leader still relies on the earlier report of entry 45, which `reported` remembers.
         let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
         let wait_for = last_missing.min(maybe_seen);
         if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }

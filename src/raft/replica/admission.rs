@@ -1,6 +1,9 @@
 //! Whether this process may take part in the cluster, and the founding of a new cluster, which depends on that.
 //!
-//! The rules are in [`crate::members::admission`].
+//! A node whose disk was emptied, or is an old copy, has forgotten its votes and entries, and must never vote again.
+//! So the replicated state records the starts of each node, and the members check each new process against these
+//! records. A process may vote once a majority has *admitted* it. A process that is *rejected* ends. The rules are in
+//! [`crate::members::admission`].
 
 use super::Replica;
 use crate::members::admission::{AdmissionControl, node_start};
@@ -35,12 +38,12 @@ impl Replica {
         self.raft.initialize(nodes).await.context("cannot initialize the cluster")
     }
 
-    /// This start of this node, as the replicated state contains it.
+    /// Describes the start of this process, in the form in which the replicated state records starts.
     pub fn node_start(&self) -> NodeStart {
         node_start(&self.start)
     }
 
-    /// Which processes may take part: those of other nodes, and this one.
+    /// Decides which processes of other nodes this node admits, and knows whether this process is admitted.
     pub fn admission(&self) -> &AdmissionControl {
         &self.parts.admission
     }
@@ -48,6 +51,7 @@ impl Replica {
     /// Check whether this process may still take part, and reject it if not: its node may have been removed, or a copy
     /// of the node may have started elsewhere.
     pub fn examine_itself(&self) {
+        // `admit` is the check that other nodes must pass in a handshake. Here this node applies it to its own start.
         if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
             // Record the rejection as if another node had sent it. That ends this process.
             self.admission().expelled(rejection);

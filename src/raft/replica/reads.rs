@@ -41,10 +41,10 @@ impl Replica {
     /// that was sent after this call began (`core/raft_core.rs`, `handle_get_linearizer`). Concurrent calls share their
     /// heartbeats, and one majority serves all calls that began before it.
     ///
-    /// A new leader may not know yet which entries of earlier terms are committed. Therefore the index is at least that
-    /// of the leader's own first entry (`ReadLogId::new`), so nothing is read before all entries of earlier terms are
-    /// applied. This also covers a leader that has restarted, and has forgotten what was committed: it never resumes
-    /// its term, so it can lead only in a new one.
+    /// A new leader may not know yet which entries of earlier terms are committed. Therefore openraft returns at least
+    /// the index of the leader's own first entry (its `ReadLogId::new`), so nothing is read before all entries of
+    /// earlier terms are applied. The same holds for a leader that has restarted, and has forgotten what was committed:
+    /// such a node never resumes its term, so it can lead only as a new leader.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
@@ -91,7 +91,7 @@ impl Replica {
         self.parts.published.watch()
     }
 
-    /// `None`: this node's log lacks the body.
+    /// The length of the body of entry `index`. `None`: this node's log lacks the body.
     pub fn body_length(&self, index: LogIndex) -> Option<u32> {
         self.parts.log.body_length(index.0)
     }
@@ -104,12 +104,14 @@ impl Replica {
                 return Ok(bytes);
             }
             let log = self.parts.log.clone();
+            // The inner result is the log's. The outer one is an error only if the task on the other thread has failed.
             let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
             read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
         })
     }
 
-    /// The bytes of many pieces of a file, read on another thread. `None`: some cannot be read from this node's log.
+    /// Read a range of a file on another thread. The state describes such a range as a list of *pieces*, each a hole or
+    /// a part of a body. `None`: some piece cannot be read from this node's log.
     pub async fn read_pieces(&self, pieces: Vec<Piece>) -> Option<Bytes> {
         let log = self.parts.log.clone();
         blocking(move || Ok(concatenate(&log, pieces))).await.unwrap_or(None)

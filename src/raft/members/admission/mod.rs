@@ -9,8 +9,9 @@
 //! check of a single member is not enough, because that member may lag behind, and lack the newest records. Waiting for
 //! a majority costs hardly any availability, because an election needs a majority anyway.
 //!
-//! Entries need not wait for that majority. The leader that sends them has checked the process in the handshake, and
-//! the new entries that the process acknowledges are really on its disk.
+//! A process may receive and acknowledge entries before that majority has admitted it. The leader that sends the
+//! entries has checked the process in the handshake, and the new entries that the process acknowledges are really on
+//! its disk.
 //!
 //! [`handshake`] checks other processes. [`introductions`] asks the members to admit this process, and [`majority`]
 //! decides when enough of them have done so.
@@ -45,11 +46,14 @@ struct Process {
 /// Which processes this node admits, and which members have admitted this process.
 #[derive(Default)]
 pub struct AdmissionControl {
+    /// openraft's current figures: the membership, and on a leader, which entries each node has acknowledged.
     pub metrics: SharedMetrics,
-    /// Empty until the state is loaded. Until then, this node connects to its peers only to repair its own log or Raft
-    /// snapshot. It has no records to check them against, so every handshake succeeds.
+    /// The replicated state, with the records of the nodes. Empty until the state is loaded. Until then, this node
+    /// connects to its peers only to repair its own log or Raft snapshot. It has no records to check them against, so
+    /// every handshake succeeds.
     pub published: OnceLock<Arc<Published>>,
-    /// Each node's latest process that has passed [`AdmissionControl::check_log_end`], and when it first connected.
+    /// Each node's latest process whose log was found to reach as far as the node had acknowledged, and when that
+    /// process first connected. [`AdmissionControl::check_log_end`] must check each process only once.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
@@ -57,7 +61,8 @@ pub struct AdmissionControl {
     admitted: SetOnce<()>,
     /// The nodes that have admitted this process so far.
     admitted_by: Mutex<BTreeSet<NodeId>>,
-    /// The newest membership that another node has sent.
+    /// The newest membership that another node has sent. The members may have changed while this node was down, so a
+    /// majority of this membership can admit this process too.
     received: Mutex<Arc<StoredMembership>>,
 }
 

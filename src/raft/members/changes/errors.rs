@@ -1,4 +1,8 @@
 //! Why a change of the membership was not made, or may not have been made.
+//!
+//! An operator who adds or removes a node must learn whether anything was changed, and whether to try again. openraft's
+//! errors do not always tell that, because a change of the voters takes two entries, and can fail between them. So
+//! [`to_member_error`] also looks at whether the membership has changed.
 
 use crate::base::types::{LogId, Types};
 use keelfs_net::NodeId;
@@ -9,9 +13,11 @@ use openraft::errors::{ClientWriteError, PreconditionFailed, RaftError};
 /// The text of [`MemberError::InProgress`]. That condition ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
 
-/// Why a change was not made.
+/// Why a change has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
+    /// This attempt has failed, for example because this node does not lead. After [`TryError::Unknown`], the change
+    /// may have been made all the same.
     #[error(transparent)]
     Failed(#[from] TryError),
     /// The change would harm the cluster, or makes no sense. Nothing was changed.
@@ -55,11 +61,13 @@ pub fn to_member_error(
         {
             MemberError::InProgress
         }
+        // In the next two cases the membership is still the checked one, so the first step was not made.
         ClientWriteError::ForwardToLeader(_) if now == checked => TryError::NotLeader { leader: None }.into(),
         ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) if now == checked => {
             MemberError::InProgress
         }
-        // The error may come from the second step. If so, this leader or the next one will finish the change.
+        // The membership is not the checked one any more, so the error may come from the second step. If so, this
+        // leader or the next one will finish the change.
         ClientWriteError::ForwardToLeader(_)
         | ClientWriteError::PreconditionFailed(_)
         | ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) => TryError::Unknown.into(),

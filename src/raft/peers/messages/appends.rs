@@ -1,4 +1,10 @@
 //! Raft's AppendEntries request and its response, and their conversion from and to openraft's types.
+//!
+//! The leader sends entries to a follower in an *append*. Besides Raft's own answer, the response has two additions:
+//!
+//! * The free space on the follower's disk, so that the leader can refuse a command that would not fit.
+//! * Optionally a *report*. A follower with a [lease](crate::leases) must tell the leader which entries it has *heard*,
+//!   which means that it gives no more answers that those entries outdate. Sending that here saves a request.
 
 use super::bodies::{PackedEntry, pack, unpack};
 use super::leases::LeaseRequest;
@@ -48,10 +54,7 @@ pub fn append_request(message: &Message) -> Result<AppendRequest, CodecError> {
     })
 }
 
-/// The response to an append, with the space on the follower's disk.
-///
-/// The body of the message may contain the follower's report of which entries it has heard ([`with_report`]). The
-/// report has the type [`LeaseRequest`], but asks for no lease.
+/// The header of the response to an append. The body of the message is empty, or contains the report ([`with_report`]).
 #[derive(Serialize, Deserialize)]
 pub struct Appended {
     pub answer: AppendAnswer,
@@ -63,7 +66,8 @@ pub struct Appended {
 pub struct DiskReport {
     /// The free bytes. The reserve that the log has set aside for a full disk does not count as free.
     pub free: u64,
-    /// The last entry that was written before the measurement; 0: none.
+    /// The last entry that was on the disk before `free` was measured; 0: none. The later entries still need space, so
+    /// the leader subtracts their bytes from `free`.
     pub durable: u64,
 }
 
@@ -109,13 +113,16 @@ pub fn appended(answer: AppendAnswer, disk: DiskReport) -> Message {
     self::answer(APPEND, &Appended { answer, disk })
 }
 
-/// Add the follower's report of what it has heard, if there is one, to the response to an append.
+/// Add the follower's report, if there is one, to the response to an append. A report has the type [`LeaseRequest`],
+/// but asks for no lease.
 pub fn with_report(response: Message, report: Option<LeaseRequest>) -> Message {
+    // The text "report" only names the value in errors. An error is ignored, because the next renewal of the lease
+    // makes up for a lost report.
     let body = report.and_then(|report| payload::encode_formatted("report", &report).ok());
     Message { body: body.unwrap_or_default(), ..response }
 }
 
-/// The report in a response to an append.
+/// The report in a response to an append. `None`: there is no report, or it cannot be decoded.
 pub fn report(response: &Message) -> Option<LeaseRequest> {
     if response.body.is_empty() {
         return None;

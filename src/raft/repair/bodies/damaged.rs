@@ -1,7 +1,10 @@
 //! Replaces one damaged or missing body with the copy of a peer.
 //!
-//! Each read of a damaged body asks for its repair, and a program may read it all the time. So only one repair of a
-//! body runs at a time, and a failed one is not repeated for [`REPAIR_AGAIN_AFTER`].
+//! When a read of a file or the scrub finds that a body fails its checksums, another node usually has an intact copy.
+//! Only a *needed* body is fetched: one to which a file refers, and which this node may not free as a witness.
+//!
+//! Each read of a damaged body asks for its repair, and a program may read the body all the time. So [`repair_body`]
+//! does not try the same body again within [`REPAIR_AGAIN_AFTER`], unless the last try has succeeded.
 
 use super::fetcher::Fetcher;
 use crate::parts::Parts;
@@ -27,7 +30,10 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     let leader = parts.metrics.now().current_leader;
     sources.sort_by_key(|(node, _)| (parts.published.state().is_witness(*node), Some(*node) != leader));
 
+    // With `is_repair`, a copy is accepted only if it matches the checksums that this log has for the body.
     let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
+    // `fetch` stores the body, unless a peer says that the body is *dead*: no file refers to it in that peer's state.
+    // `dead` then lists the body, and nothing was fetched.
     let dead = fetcher.fetch(vec![index.0]).await?;
     if dead.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
@@ -42,7 +48,7 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
     match fetch_body(parts, index).await {
         Ok(()) => {
             tracing::warn!("repaired the body of entry {} with a peer's copy: {damage}", index.0);
-            // New damage is repaired at once.
+            // End the pause, so that new damage to this body is repaired at once.
             recent.lock().remove(&index.0);
         }
         // A body that is not needed, for example because its file was deleted meanwhile, is no loss to report.
@@ -52,7 +58,7 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
 }
 
 /// Returns whether a repair of this body may begin now. If so, no further one may begin for [`REPAIR_AGAIN_AFTER`],
-/// unless this one succeeds.
+/// unless this one succeeds. While `recent` has [`REPAIRING_MAX`] bodies, no repair begins.
 fn begin_attempt(recent: &mut BTreeMap<u64, Instant>, index: LogIndex, now: Instant) -> bool {
     recent.retain(|_, until| *until > now);
     if recent.len() >= REPAIRING_MAX || recent.contains_key(&index.0) {

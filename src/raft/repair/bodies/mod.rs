@@ -2,13 +2,15 @@
 //!
 //! A node needs this when it receives a Raft snapshot, which refers to bodies but does not contain them, and when one
 //! of its own bodies is damaged. A body is identified by the index of its entry, which is the same on all nodes, so any
-//! node that has the body can send it. The sender verifies its checksums when it reads the body.
+//! node that has the body can send it. The sender verifies the body's checksums when it reads the body.
 //!
-//! A body is *live* while a file refers to it, and *dead* afterwards. For example, a [`Fetcher`] asks for the bodies 41
-//! and 42. The peer sends body 41, but says that body 42 is dead at index 90: no file refers to it in the committed
-//! state after entry 90. The receiver can do without body 42, even if a file still refers to it in the receiver's older
-//! state. A linearizable read waits until all completed changes are applied, including entry 90, and so never needs
-//! body 42.
+//! A body is *live* while a file refers to it, and *dead* afterwards. A peer does not send a dead body. For example:
+//!
+//! 1. A node receives a Raft snapshot of index 80, in which a file refers to body 42. Its [`Fetcher`] asks a peer for
+//!    that body.
+//! 2. The peer has applied entry 90, which deleted the file. It responds that body 42 is dead at index 90.
+//! 3. The node goes on without body 42. A linearizable read first waits until all completed changes are applied,
+//!    including entry 90, so no such read needs the body.
 //!
 //! A witness frees even live bodies, up to its *horizon*: the index up to which enough data nodes have them. It reports
 //! such a body as unreadable, and never as dead, so that the receiver asks another node.

@@ -1,4 +1,11 @@
 //! Finds the bodies to which a state refers, and which the log lacks.
+//!
+//! A state contains no data of files, but refers to bodies by the indexes of their entries. So a node that gets a state
+//! from a peer, as in a Raft snapshot, must find out which bodies it has to [fetch](super).
+//!
+//! A body at the right index may still be the wrong one. For example, a former leader has appended its own entry 42,
+//! which was never committed, while the peer's state refers to the committed entry 42. So the caller names the indexes
+//! at which this log is in doubt, `maybe_uncommitted`.
 
 use crate::base::blocking::blocking;
 use keelfs_fs::{LogIndex, State};
@@ -6,7 +13,7 @@ use keelfs_log::Log;
 use std::io;
 use std::ops::Range;
 
-/// The most bodies in one request.
+/// The most bodies for which a peer is asked in one request.
 const ASKED_MAX: usize = 256;
 
 /// The value of `maybe_uncommitted` for [`all_missing`] if no entry is in doubt: an empty range of indexes.

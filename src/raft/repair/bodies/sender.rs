@@ -1,7 +1,9 @@
 //! Responds to a peer that asks for bodies.
 //!
-//! For each body, the response has the bytes, or says that the body is dead, or that it cannot be read. Only the bodies
-//! of applied entries are sent, so a copy is always committed data.
+//! A peer asks when it has received a Raft snapshot, which only refers to bodies, or when one of its own bodies is
+//! damaged ([`super`]). For each body, the response has the bytes, or says that the body cannot be read, or that it is
+//! *dead*: no file refers to it any more, so the peer can do without it. Only the bodies of applied entries are sent,
+//! so a copy is always committed data.
 
 use crate::base::blocking::io_error;
 use crate::base::published::Published;
@@ -19,8 +21,10 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// Respond to a peer's request for bodies. Reads the disk. Returns the response, and the indexes of the bodies that
-/// cannot be read. If the bodies are large, the response covers only the first ones, and the peer asks again.
+/// Respond to a peer's request for bodies. Reads the disk. If the bodies are large, the response covers only the first
+/// ones, and the peer asks again.
+///
+/// Also returns the indexes of the bodies that cannot be read, so that the caller can examine them for damage.
 pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<(Message, Vec<LogIndex>)> {
     let mut found = Vec::new();
     let mut bodies = Vec::new();
@@ -68,7 +72,8 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, Stor
         Some(length) => log.read_body(index, 0, length),
         None => Err(StorageError::NoBody { index }),
     };
-    // The read fails if the body has just died and was freed. The state is taken after the read, so that it shows this.
+    // The body may have died and been freed just now, which makes the read fail. So take the state only after the read.
+    // An earlier state could still refer to the body, and the body would be reported as unreadable instead of dead.
     let state = published.state();
     // A deliberate bug for the simulation: a witness calls a live body dead because it has freed the body.
     let is_called_dead = read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead);

@@ -1,8 +1,10 @@
-//! The *known damage*: the bodies that files need, and that a read or a pass has found damaged and not repaired.
+//! The *known damage*: the bodies that files need, and that were found damaged and have not been repaired.
 //!
-//! A restart or a new pass clears the findings, and the pass may take days to reach these bodies again. Meanwhile,
-//! their damage is reported from this list, which is also saved on disk. For example, a read finds body 42 damaged, and
-//! no peer has a copy. After a restart, the node verifies body 42 again, and the warning continues.
+//! A *pass* of the [scrub](super) verifies all stored data, and shows each damaged part as a *finding* in the node's
+//! status. A restart or a new pass clears the findings, and the pass may take days to reach the same bodies again. So
+//! that the warning does not end meanwhile, the damage that a pass or a read has found is also kept in a list, whose
+//! indexes are saved on disk. For example, a read finds body 42 damaged, and no peer has a copy. After a restart, the
+//! node verifies body 42 again, and the warning continues.
 
 use super::findings::{FINDINGS_MAX, finding_of};
 use super::handle::ScrubHandle;
@@ -30,6 +32,7 @@ impl ScrubHandle {
         }
     }
 
+    /// Add a body to the list, and save the list. If the list has [`FINDINGS_MAX`] bodies already, nothing is added.
     pub(super) async fn add_known(&self, parts: &Parts, index: LogIndex, finding: Finding) {
         if self.known.lock().len() < FINDINGS_MAX {
             self.known.lock().insert(index, finding);
@@ -47,6 +50,7 @@ impl ScrubHandle {
         for index in load_damage(&parts.log).await {
             // Only a state that has applied the entry tells whether a file needs its body.
             let _ = parts.published.watch().wait_for(|applied| *applied >= index).await;
+            // `finding_of` verifies the body, and returns `None` if it is intact.
             if let Some(finding) = finding_of(parts, index).await {
                 self.known.lock().insert(index, finding);
             }

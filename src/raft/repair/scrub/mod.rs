@@ -34,11 +34,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// The time from the start of the process to the first pass, unless one was interrupted.
+/// The time from the start of the process to the first daily pass. A pass that the restart has interrupted does not
+/// wait, but continues at once.
 const FIRST_AFTER: Duration = Duration::from_secs(300);
 /// The time from the beginning of one pass to the next one.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// The most requested passes that wait.
+/// The most *demands* that wait. A demand is a user's request for a pass.
 const DEMANDS_MAX: usize = 4;
 
 /// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
@@ -57,6 +58,9 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let stop = parts.stop.clone();
     let shared = handle.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {
+        // Besides the passes, this task puts two kinds of earlier damage into the status. `report_lost` reports the
+        // bodies that `keelfs recover` has found missing. `load_known` verifies the bodies that were known to be
+        // damaged before this start.
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
         futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, queue))
     }));
@@ -85,6 +89,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
             demand = queue.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
                 Pass { raft, parts, shared, repair, rate: None }.run(ScrubProgress::default()).await;
+                // Demands are numbered. The user waits until the status shows the number of their demand as done.
                 status.lock().demand_done = number;
             }
         }

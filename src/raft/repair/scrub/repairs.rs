@@ -1,7 +1,9 @@
-//! How a pass repairs the damage that it has found.
+//! How the [scrub](super) repairs the damage that it has found in a *pass*, one reading of all that this node stores.
 //!
-//! An entry or a body is replaced with the copy of a peer, and an entry that no peer has any more is purged. A Raft
-//! snapshot is built again from the state in memory. Whatever replaces a damaged part is verified too.
+//! An entry consists of a header, a command and a body. Purging an entry removes the first two, but the body stays
+//! while a file refers to it. So a peer may have the whole entry, or only its body, and a repair asks for them in this
+//! order. If neither helps, this node purges the entry too. A damaged Raft snapshot is built again from the state in
+//! memory. Whatever replaces a damaged part is verified too.
 
 use super::findings::{is_needed, verify_snapshot};
 use super::pass::Pass;
@@ -25,7 +27,7 @@ impl Pass<'_> {
             return true;
         }
 
-        // Otherwise get a copy of the body alone.
+        // Otherwise get a copy of the body alone. The result is ignored, because `is_intact` shows whether that helped.
         let _ = fetch_body(self.parts, LogIndex(index)).await;
         if self.is_intact(index).await {
             return true;
@@ -59,6 +61,8 @@ impl Pass<'_> {
             "{damage}; no other node has entry {index} any more: purging the log up to it, after a snapshot"
         );
         while !is_purged() {
+            // openraft only begins the work when it is triggered. So poll: first until its newest Raft snapshot covers
+            // the entry, and then until the entry is purged.
             let is_covered = self.parts.metrics.now().snapshot.is_some_and(|last| last.index >= index);
             let triggered = if is_covered {
                 self.raft.trigger().purge_log(index).await

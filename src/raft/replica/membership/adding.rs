@@ -20,7 +20,9 @@ const FORMAT_TIME: Duration = Duration::from_secs(3);
 const OTHER_CHANGE_TIME: Duration = Duration::from_secs(5);
 
 impl Replica {
-    /// Add a learner with a new node id. `kind` is `None` if the user has not chosen one.
+    /// Add a learner with a new node id. `becomes` is the role that the node gets when it has caught up. `kind` says
+    /// whether it is a data node or a witness. If the user has not chosen (`None`), it is a data node unless it
+    /// replaces a witness.
     pub(super) async fn add(
         &self,
         view: &MembershipView,
@@ -43,6 +45,7 @@ impl Replica {
         // If another change is in progress, wait for it, because a refusal would waste the id.
         let until = Instant::now() + OTHER_CHANGE_TIME;
         loop {
+            // In this view, the members that have responded within `silence_max` count as alive.
             let view = self.view(self.silence_max);
             let added = match view.may_add(&address, becomes) {
                 Ok(()) => self.change(&view, ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())]))).await,
@@ -63,6 +66,7 @@ impl Replica {
         }
     }
 
+    /// Like [`Replica::allocate`] for a witness, a node that frees bodies once enough data nodes have them.
     async fn allocate_witness(&self, view: &MembershipView, becomes: TargetRole) -> Result<NodeId, MemberError> {
         view.may_add_witness(becomes)?;
         if !self.reaches_format(WITNESSES_FORMAT).await {
@@ -81,8 +85,9 @@ impl Replica {
         Ok(node)
     }
 
-    /// Whether the state has this format, or gets it soon. A new cluster takes a moment to find out that it has no
-    /// nodes of earlier releases.
+    /// Whether the state has at least this format, or gets it within [`FORMAT_TIME`]. The format says which features
+    /// the cluster may use. It rises only when all nodes are known to support it, and even a new cluster takes a moment
+    /// to find that out.
     pub(super) async fn reaches_format(&self, format: u32) -> bool {
         let mut applied = self.applied();
         let raised = applied.wait_for(|_| self.state().format() >= format);

@@ -9,8 +9,8 @@
 //! request, with the details of [`adding`] a node and of its [`addresses`] in files of their own. [`steps`] has the
 //! changes that the leader makes by itself.
 //!
-//! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
-//! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
+//! Decision: a leader that is to be removed first tries to transfer leadership. Cost: one more change of leaders. Only
+//! if the transfer fails does openraft remove its own leader, which has been less reliable (its issues 2091 and 2098).
 
 mod adding;
 mod addresses;
@@ -35,8 +35,10 @@ impl Replica {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
-                // `address` and `place` both say where the node listens, but only `place` may be a host name. `becomes`
-                // is the role that the node gets when it has caught up.
+                // A released variant cannot get further fields, so three variants add a node. `Add` has the node's IP
+                // address. `AddNamed` has a `place`, an address that may have a host name. `AddAs` also chooses the
+                // `kind`, data node or witness; `None` means the default. The node joins as a learner, and `becomes` is
+                // the role that it gets when it has caught up.
                 MemberChange::Add { address, name, becomes } => {
                     self.add(&view, address.into(), name, becomes, None).await
                 }
@@ -47,6 +49,7 @@ impl Replica {
                 MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
                 MemberChange::Promote { node } => {
                     view.may_promote(node)?;
+                    // `instead` would name a member that leaves in the same step. This promotion replaces nobody.
                     self.make_step(&view, MembershipStep::Promote { node, instead: None }).await?;
                     Ok(MemberChanged::Promoted(node))
                 }
@@ -65,8 +68,10 @@ impl Replica {
         })
     }
 
-    /// Remove `node` together with `others`. If the leader is among them and finds a successor, it only transfers
-    /// leadership, and the caller must repeat the request there.
+    /// Remove `node` together with `others`.
+    ///
+    /// If this leader is among them, it first tries to transfer leadership. If that succeeds, nothing is removed, and
+    /// the caller must repeat the request at the new leader. If the transfer fails, this leader removes itself.
     async fn remove(
         &self,
         view: &MembershipView,

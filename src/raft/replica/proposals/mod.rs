@@ -7,6 +7,10 @@
 //! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
 //! 4. waits until the entry is applied, and returns the state machine's outcome.
 //!
+//! Step 2 keeps a delayed request from taking effect long after it was sent. Each attempt carries the newest cluster
+//! time that its client knows. The attempt is *late* if that time is too old, or precedes the last *barrier*: a moment
+//! at which some client lost a lock while its changes may still have been in flight ([`crate::base::barrier`]).
+//!
 //! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
 //! has failed, and the client may try again. A proposal is valid only in the term in which it was stamped.
 
@@ -115,6 +119,8 @@ impl Replica {
     ) -> Result<Proposed, TryError> {
         let leader = self.leading()?;
         if let Some(client_time) = client_time {
+            // The check for lateness below uses the cluster time of the state, which stands still in an idle cluster.
+            // So if the request is too old by this leader's clock, first advance that time with an entry, a *tick*.
             self.tick_if_late(leader, client_time).await?;
         }
         // After a late attempt, a client sends the command again without its body. Such a repetition is recognized by
@@ -133,6 +139,7 @@ impl Replica {
         }
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
+        // If the command takes a snapshot of the tree, add the leader's decision whether there is room for it.
         let request = self.with_verdict(request);
 
         let encoded = match payload::encode_request(&request) {
@@ -152,7 +159,7 @@ impl Replica {
         if let Some(refusal) = self.check_space(&request.command)? {
             return Ok(Proposed::Refused(refusal));
         }
-        // Set the clock for stamps, if this is the first proposal of the term.
+        // Each leader continues the cluster time. If this is the first proposal of the term, set the clock for that.
         self.begin_time(leader).await?;
         if let Some(client_time) = client_time {
             let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), client_time);
@@ -189,6 +196,8 @@ impl Replica {
                 Ok(Applied::Outcome(outcome)) => Ok(outcome),
                 // The proposal was not appended.
                 Err(ClientWriteError::ForwardToLeader(forward)) => Err(replica.not_leader(forward.leader_id)),
+                // `Nothing` is the result of an entry without a command, and is not expected here. After any other
+                // error, the entry may have been appended, and another leader may still commit it.
                 Ok(Applied::Nothing) | Err(_) => Err(TryError::Unknown),
             }
         })))

@@ -19,13 +19,15 @@ impl Replica {
     /// leads. That error makes the client look for a leader, and try again.
     pub(super) fn check_space(&self, command: &Command) -> Result<Option<Refusal>, TryError> {
         let disks = &self.parts.disks;
+        // A command *grows* the tree if it can add data, inodes or attributes.
         if command.grows() {
             match disks.decide(&self.parts.voters(), self.in_flight()) {
                 Decision::Propose => {}
                 Decision::Refuse => return Ok(Some(Refusal::NoSpace)),
                 Decision::Transfer => {
-                    // A majority has space, but this leader has none. A background task then transfers leadership. If
-                    // no node has taken over for some time, the cluster counts as full.
+                    // A majority has space, but this leader has none. `begin_transfer` asks a background task to
+                    // transfer leadership. It returns `false` once no node has taken over for some time, and the
+                    // cluster then counts as full.
                     let may_get_new_leader = disks.begin_transfer();
                     if may_get_new_leader {
                         return Err(TryError::NotLeader { leader: None });
@@ -52,11 +54,12 @@ impl Replica {
     /// majority does not know their disks, and returns `false`.
     pub fn are_disks_full(&self) -> bool {
         self.parts.disks.decide(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
+            // On the leader itself, `hears_leader` means that a majority has responded within this time.
             && self.hears_leader(SILENT_AFTER)
     }
 
     /// Like [`Replica::are_disks_full`], but as if all witnesses had space. This tells whether deleting old data would
-    /// help: witnesses keep only recent bodies, so such a deletion makes room on the data nodes.
+    /// help. Such a deletion makes room on the data nodes, but not on a witness, which keeps only recent bodies.
     pub fn are_data_nodes_full(&self) -> bool {
         self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
             && self.hears_leader(SILENT_AFTER)

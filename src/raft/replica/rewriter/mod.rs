@@ -56,6 +56,7 @@ impl Replica {
                 let is_active =
                     mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= REWRITES_FORMAT;
                 if !is_active {
+                    // Forget what the scans have found. If this node leads again, it begins anew.
                     rewriter = None;
                     continue;
                 }
@@ -66,6 +67,7 @@ impl Replica {
                     && self.leading().is_ok()
                 {
                     self.failed_rewrites.fetch_add(1, Relaxed);
+                    // Warnings with the same key, here "failed", are only counted if one was logged recently.
                     warnings.warn("failed", format!("cannot defragment a file, trying again later: {error}"));
                 }
             }
@@ -87,6 +89,7 @@ impl Rewriter<'_> {
     /// Scan and rewrite in turns, until no rewrite is due.
     async fn round(&mut self) -> io::Result<()> {
         loop {
+            // Note which entry is applied now. Later scans tell from such notes which files are no longer written.
             self.record_applied();
             // A witness lacks the data that a rewrite copies.
             if self.replica.is_witness() || self.would_fill_witness() {
@@ -94,6 +97,7 @@ impl Rewriter<'_> {
             }
             let evacuation = self.scan_if_due();
             for rewrite in evacuation {
+                // This pace gives each rewrite of an evacuation a pause that is as long as the rewrite took.
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
 
@@ -108,12 +112,12 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Whether rewrites must wait for the sake of a witness.
+    /// Whether rewrites must wait, because a witness could not free the bodies that they create.
     ///
-    /// Every majority of the voters must include a node that has each live body. So a witness may free a new body only
-    /// when the data nodes that have the body are a majority of the voters by themselves. While too few data nodes keep
-    /// up, the witness would have to keep all data that is rewritten. In that case, rewrites run only if this node's
-    /// own disk is nearly full, and needs the space that they free.
+    /// A witness may free a live body only when the data nodes that have the body are a majority of the voters by
+    /// themselves. For example, the voters are two data nodes and a witness, and one data node is full or catching up.
+    /// The witness must then keep every new body, so rewrites would fill its disk with copies of old data. In that
+    /// case, rewrites run only if this node's own disk is nearly full, and needs the space that they free.
     fn would_fill_witness(&self) -> bool {
         let parts = &self.replica.parts;
         let witnesses = self.replica.witnesses();

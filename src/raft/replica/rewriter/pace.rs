@@ -1,11 +1,17 @@
 //! The pause after a rewrite.
 //!
-//! Clients must keep most of the bandwidth. So only one rewrite is in flight, and a pause usually follows it:
+//! To [defragment](super) a file, the leader *rewrites* a range of it: it proposes the same data again, as one body.
+//! Rewrites compete with the writes of clients, which must keep most of the bandwidth. So only one rewrite is in
+//! flight, and a pause usually follows it.
+//!
+//! With a pause after every rewrite, a program could fragment a *busy* file, one that is being written, faster than the
+//! leader defragments it. So each byte that clients write earns one byte of *credit*, which a rewrite of a busy file
+//! spends to skip its pause.
 //!
 //! | the rewrite | the pause, as a multiple of the time that the rewrite took |
 //! |---|---|
-//! | is of a file that is being written, and the credit covers it ([`CREDIT_BYTES_MAX`]) | 0 |
-//! | otherwise, if it is urgent ([`URGENT_GAIN_PERCENT`]) or an evacuation, or no client writes | 1 |
+//! | is of a busy file, and the credit covers its bytes | 0 |
+//! | otherwise, if it is urgent ([`Pace::is_urgent`]), or no client writes | 1 |
 //! | otherwise | [`YIELDING_PAUSE_FACTOR`] |
 
 use super::task::Rewriter;
@@ -15,15 +21,14 @@ const YIELDING_PAUSE_FACTOR: u32 = 4;
 /// The *gain* of a rewrite is the bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is
 /// *urgent* if it gains so many bytes for each hundred that it writes.
 pub(super) const URGENT_GAIN_PERCENT: i64 = 150;
-/// With a pause after each rewrite, a program could fragment its file faster than the leader defragments it. So each
-/// byte that clients write earns a *credit*: one byte of a busy file may be rewritten without a pause. At most so much
-/// credit is saved up.
+/// The most credit that is saved up.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
 
 /// What decides the pause after a rewrite.
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
-    /// See [`URGENT_GAIN_PERCENT`].
+    /// The rewrite gains much ([`URGENT_GAIN_PERCENT`]), or belongs to an *evacuation*, which empties bodies because a
+    /// disk is short of space.
     pub(super) is_urgent: bool,
     /// The file is being written.
     pub(super) is_busy: bool,
@@ -36,7 +41,9 @@ impl Rewriter<'_> {
         let log = &self.replica.parts.log;
         let applied = self.replica.state().applied();
         let previous = std::mem::replace(&mut self.last_rewrite, applied);
-        // What the log has gained between the two rewrites, apart from this rewrite, was written by clients.
+        // `previous` is the entry that was applied after the previous rewrite. `bytes_since` counts from an entry to
+        // the end of the log, so the difference is the bytes of the entries after `previous`, up to `applied`. One of
+        // those entries is this rewrite, and the others count as written by clients.
         let since_previous = log.bytes_since(previous.0);
         let since_applied = log.bytes_since(applied.0);
         let bytes_of_clients = since_previous.saturating_sub(since_applied + bytes);

@@ -1,15 +1,18 @@
 //! Looks for what is worth a rewrite.
 //!
-//! A scan measures the room on disks and in memory, and updates the tracker, which lists the fragmented windows. If a
-//! disk is short of space ([`ROOM_BYTES`]), the scan also plans an evacuation. For example, files use only 4 KiB of a
-//! body of 1 MiB: a rewrite of these 4 KiB lets the log free the whole body.
+//! To [defragment](super) a file, the leader *rewrites* a range of it: it proposes the same data again, as one body. A
+//! *scan* measures the room on disks and in memory, and updates the *tracker*, the list of the fragmented *windows*
+//! (parts of files of about one mebibyte).
+//!
+//! If a disk is short of space ([`ROOM_BYTES`]), the scan also plans an *evacuation*: rewrites that empty bodies. For
+//! example, files use only 4 KiB of a body of 1 MiB. A rewrite of these 4 KiB lets the log free the whole body.
 
 use super::task::{Rewriter, ScannedAt};
 use crate::base::blocking::compute;
 use keelfs_fs::{LogIndex, Rewrite};
 use std::time::{Duration, Instant};
 
-/// From the start of a scan to the next one, at least so many times the duration of the scan passes.
+/// Scans must take only a small share of the time. If one took 10 ms, the next begins at least 300 ms after it began.
 const SCAN_INTERVAL_FACTOR: u32 = 30;
 /// A disk is short of space with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
@@ -30,14 +33,17 @@ impl Rewriter<'_> {
     pub(super) fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
-        // With the same indexes, another scan would find nothing new. But while a disk is short of space, scans go on:
-        // space may have been freed, or the next evacuation may have become due.
+        // A scan depends on two indexes: the applied entry, and `idle_after`, by which it tells the files that are no
+        // longer written. If both are as at the last scan, another scan would find nothing new. But while a disk is
+        // short of space, scans go on: space may have been freed, or the next evacuation may have become due.
         let is_unchanged = current == self.scanned && self.has_space;
         if began < self.next_scan || is_unchanged {
             return Vec::new();
         }
         let evacuation = compute(|| {
             self.measure_room();
+            // The tracker usually visits only the extents that have changed. It visits all of them after a large
+            // change, such as the deletion of much data. Then a search for bodies to evacuate is worth repeating too.
             let has_visited_all_extents = self.with_policy(|policy, tracker| tracker.update(policy));
             if has_visited_all_extents {
                 self.nothing_to_evacuate_at = None;
@@ -49,9 +55,10 @@ impl Rewriter<'_> {
         evacuation
     }
 
-    /// Update `has_space`, and from time to time `spare_memory`.
+    /// Update `has_space`, which says that no disk is short of space, and from time to time `spare_memory`.
     fn measure_room(&mut self) {
         let parts = &self.replica.parts;
+        // In the eager mode, which is for tests, any free space is enough.
         let needed = if self.is_eager { 0 } else { ROOM_BYTES.max(parts.log.bytes_on_disk() / ROOM_PARTS) };
         self.has_space = parts.disks.least_free() > needed;
         if Instant::now() >= self.next_count {
@@ -64,11 +71,14 @@ impl Rewriter<'_> {
     fn plan_evacuation(&mut self) -> Vec<Rewrite> {
         let state = self.replica.state();
         let log = &self.replica.parts.log;
-        // An evacuation begins only when the log has freed the bodies that the last one has emptied. A backup that
-        // still reads them may delay that. A body to which a file still refers was not emptied, and is not waited for.
+        // `evacuated` lists the bodies that the last evacuation was to empty. The next one begins only when the log has
+        // freed them, which a backup that still reads them may delay. A body to which a file still refers was not
+        // emptied, and is not waited for.
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
+        // If the last search has found nothing, `nothing_to_evacuate_at` is the entry that was last purged then. The
+        // search is repeated when a further purge brings new candidates.
         let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
         if !is_due || log.free_space().with_reserve < RESERVE_BYTES_MIN {
             return Vec::new();

@@ -1,8 +1,9 @@
 //! Reclaims the space of the bodies to which no file refers, and *compacts* nearly empty segments by moving their
 //! remaining bodies.
 //!
-//! For example, a file is deleted, and the entries that wrote it are purged. Their bodies can then be freed. But a
-//! backup protects the bodies of the state that it reads, its [view](crate::base::views), unless the disk is full.
+//! For example, a file is deleted. The bodies with its data can be freed once Raft has also purged their entries, which
+//! until then are part of the Raft log. But a running backup reads an older state, its [view](crate::base::views), in
+//! which the file may still exist. The bodies of a view are kept, unless the disk is full: then the backup is ended.
 //!
 //! A witness also reclaims all bodies up to its *horizon*, the index up to which enough data nodes have them.
 
@@ -21,11 +22,13 @@ const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
 const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Housekeeping {
-    /// Whether to reclaim space now, although nothing new was purged.
+    /// Whether to reclaim space in this round of housekeeping. The caller also reclaims after each new purge.
     pub(super) fn reclaim_is_due(&self, last: &LastRounds) -> bool {
         let reclaimed = &last.reclaimed;
-        // Writes have paused, and nothing was reclaimed since the pause was noticed.
+        // Writes count as paused from `PAUSE_TIME` after the log last grew much, which was at `grown_at`. The pause is
+        // new if nothing was reclaimed since it began to count.
         let is_new_pause = last.have_writes_paused() && reclaimed.at < last.grown_at + PAUSE_TIME;
+        // `first_needed` is the index after the horizon on a witness, and always 0 on a data node.
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
 
         // The first reason that applies chooses the interval since the last reclaiming. Reclaiming looks at all bodies,
@@ -51,8 +54,8 @@ impl Housekeeping {
 
     /// Reclaim the space of the bodies to which no file refers.
     pub(super) async fn reclaim(&self, last: &mut LastRounds) {
-        // The install of a peer's snapshot holds this lock. The bodies that it fetches look unused until it has
-        // published its state, so this round reclaims nothing.
+        // The install of a peer's Raft snapshot holds the lock `space`. The bodies that it fetches look unused until it
+        // has published its state. So reclaim nothing during an install, and hold the lock until reclaiming is done.
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let log = self.parts.log.clone();
         let state = self.parts.published.state();
@@ -62,6 +65,7 @@ impl Housekeeping {
         let at = Instant::now();
         let applied = state.applied();
         let first_needed = self.parts.retention.first_needed(&state);
+        // While writes pause, the disk has little else to do, so compaction may move more bytes to free the same space.
         let compaction = if last.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
 
         let reclaimed = blocking(move || {
@@ -81,6 +85,7 @@ impl Housekeeping {
             drop(space);
             Ok((can_compact_more?, kept_for_backups.get()))
         });
+        // After a failure, whatever work was left before is still left.
         let (can_compact_more, kept_for_backups) = reclaimed.await.unwrap_or_else(|e| {
             tracing::error!("cannot reclaim space: {e}");
             (last.reclaimed.can_compact_more, last.reclaimed.kept_for_backups)

@@ -1,4 +1,9 @@
 //! The task of housekeeping, and what it remembers from one round to the next.
+//!
+//! Without [housekeeping](super), the log would only grow. In each *round*, the task checks whether one of three steps
+//! is due: to write a Raft snapshot (here just *snapshot*), to *purge* the entries that the snapshot covers, which
+//! leaves their bodies, and to *reclaim* the space of the bodies to which no file refers. What is due depends on when
+//! each step last ran, on the free space, and on whether writes have paused. [`LastRounds`] remembers these facts.
 
 use crate::base::settings::Tuning;
 use crate::parts::Parts;
@@ -27,10 +32,12 @@ pub(super) struct LastRounds {
     pub(super) reclaimed: LastReclaim,
     /// When a snapshot was last triggered.
     pub(super) snapshot_at: Instant,
-    /// Since when a snapshot has waited for this node's slot.
+    /// Since when a snapshot has been due, if one is. With a large state, each node waits for its own slot of time to
+    /// write a snapshot, so that the nodes are not all slowed down at once.
     pub(super) due_since: Option<Instant>,
-    /// The last snapshot and membership that were found to give this node the same address. They need not be compared
-    /// again ([`Housekeeping::leads_with_stale_snapshot`]).
+    /// A leader needs a new snapshot if the old one lacks its current address. To check that, it reads the snapshot's
+    /// metadata from the disk ([`Housekeeping::leads_with_stale_snapshot`]). This is the last pair of a snapshot and a
+    /// membership in which the address was the same, so that the pair is not checked again.
     pub(super) same_address: Option<ComparedIndexes>,
     /// The disk was full at the last check.
     pub(super) is_full: bool,
@@ -83,10 +90,12 @@ pub(super) struct LastReclaim {
     pub(super) at: Instant,
     /// The index of the state that told which bodies are needed.
     pub(super) applied: LogIndex,
-    /// No body below this index was needed. It is just above the horizon on a witness, and 0 on a data node.
+    /// No body below this index was needed. This is 0 on a data node. A witness needs no bodies up to its *horizon*,
+    /// the index up to which enough data nodes have them, so on a witness this is the next index.
     pub(super) first_needed: LogIndex,
     pub(super) took: Duration,
-    /// One call moves only a limited number of bytes, and more remains to be compacted.
+    /// Reclaiming also *compacts* nearly empty segments, by moving their remaining bodies. It moves only a limited
+    /// number of bytes at a time, and has left some for the next time.
     pub(super) can_compact_more: bool,
     /// Some bodies were kept only because backups read them.
     pub(super) kept_for_backups: bool,

@@ -30,13 +30,14 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let Parts { log, failure, .. } = &*self.parts;
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
         // openraft may apply an entry before it is durable here. The Raft snapshot will refer to the entry's body, so
-        // sync the log first, with an empty append.
+        // sync the log first: append nothing, and wait until that append is durable, and with it all earlier ones.
         durable(|done| log.append(Vec::new(), done)).await?;
 
         let written = {
             let log = log.clone();
             let state = self.state.clone();
             let meta = meta.clone();
+            // Writing the whole state may take long, so it runs on a thread of low priority.
             in_background(move || snapshot::write(&log, &meta, &state)).await
         };
         match written {
@@ -51,6 +52,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 }
             }
             written => {
+                // Any other error ends the node. A storage error is first recorded as the reason of that failure.
                 failure.report_storage_error(written)?;
                 on_disk(log, Some(&meta))
             }
@@ -65,6 +67,7 @@ pub(super) fn on_disk(log: &Log, newest: Option<&StoredMeta>) -> io::Result<Snap
     Ok(Snapshot { meta, snapshot: SnapshotData::OnDisk(log.clone()) })
 }
 
+/// Whether the error says that stored data is damaged, as opposed to a full disk or a failed system call.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     matches!(storage_error(error), Some(StorageError::Damaged { .. }))
 }

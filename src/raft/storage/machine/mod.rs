@@ -8,7 +8,8 @@
 //!
 //! * The state is only in memory. The log is durable, and so is an occasional Raft snapshot: the state at one index.
 //!   A start loads the newest Raft snapshot and replays the later entries, without their bodies.
-//! * A committed entry waits here until each node and mount with a [lease](crate::leases) has heard of the entry.
+//! * A committed entry waits here until each node and mount with a [lease](crate::leases) has *heard* the entry, which
+//!   means that none of them gives an answer that the entry outdates.
 //! * Entries are applied in batches. A batch is published before its proposers get their replies, so a client that has
 //!   a reply finds its effect. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 //!
@@ -63,8 +64,9 @@ impl Machine {
         machine
     }
 
-    /// Publish the last stamp of a state that comes from a Raft snapshot. A new leader needs the term of the last stamp
-    /// to ask the voters how long the cluster was down ([`crate::members::downtime`]).
+    /// Publish the *last stamp* of a state that comes from a Raft snapshot: the cluster time, with the index and the
+    /// term of the entry that has set it. A new leader needs that term to ask the voters how long the cluster was down
+    /// ([`crate::members::downtime`]).
     ///
     /// The Raft snapshot contains the cluster time, but not which entry has set it. So the stamp gets the index 0,
     /// which means unknown, and the term of the Raft snapshot's last entry.
@@ -157,7 +159,7 @@ impl Machine {
         if !hashes.is_empty() {
             self.parts.published.publish(&self.state, &hashes);
             self.parts.published.history.add(events, self.state.applied());
-            // Tell the leases that there is a new state.
+            // This applies no entry. It tells the leases that a new state is published.
             self.parts.leases.apply();
         }
         for (responder, applied) in replies {
@@ -166,7 +168,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The state, with the metadata that a Raft snapshot of it has. `None`: no entry is applied.
+    /// A clone of the state, with the metadata that a Raft snapshot of it would have. This is for a peer that repairs
+    /// itself with this node's state ([`crate::repair::state`]). `None`: no entry is applied.
     pub fn current(&mut self) -> Option<(StoredMeta, State)> {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
@@ -188,8 +191,8 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let mut batch = batch.into_iter().collect::<io::Result<Batch>>()?;
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
-                // Wait until all holders of leases have heard at least the first entry. `upto` is the last entry of the
-                // batch that all of them have heard.
+                // An entry is *announced* when all holders of leases have heard it. Wait until at least the first entry
+                // is announced. `upto` is the last announced entry of the batch.
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
                 self.apply_up_to(&mut batch, upto)?;
             }
@@ -208,6 +211,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
         let log = self.parts.log.clone();
+        // Reading the metadata of the newest Raft snapshot may wait for the disk, so another thread does that.
         match blocking(move || snapshot::newest(&log)).await {
             // Replace a damaged Raft snapshot with one of the state in memory. If that does not fit on the disk, the
             // next call finds the damage again.
@@ -236,12 +240,11 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session whose own kernel has raised the events of this entry already, so that the session need not be told of
-/// them. [`NO_SESSION`]: all sessions must be told.
+/// The session that need not be told of this entry's events. [`NO_SESSION`]: all sessions must be told.
 ///
-/// When a program changes a file through a mount, the kernel itself notifies the programs that watch the file on that
-/// mount. A compare-and-swap is an exception: the kernel sees only that an attribute was set, and not what that has
-/// changed.
+/// When a program changes a file through a mount, the kernel itself *raises* the events: it notifies the programs that
+/// watch the file on that mount. So only the other sessions must be told. A compare-and-swap is an exception: the
+/// kernel sees only that an attribute was set, and not that the file's content has changed.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;

@@ -1,8 +1,10 @@
 //! Sending a Raft snapshot to a peer that lacks entries which this node has purged.
 //!
-//! A *transfer* consists of these messages: `SNAPSHOT_BEGIN` with the metadata, `SNAPSHOT_ITEMS` for each batch of the
-//! snapshot's parts, and `SNAPSHOT_END`. The sender then repeats `SNAPSHOT_PROGRESS` until the receiver has
-//! [installed](crate::repair::install) the snapshot.
+//! The Raft snapshot is the whole state at one index, stored as a sequence of *items* of bounded size. A *transfer*
+//! consists of these messages: `SNAPSHOT_BEGIN` with the metadata, `SNAPSHOT_ITEMS` for each batch of items, and
+//! `SNAPSHOT_END`. The sender then repeats `SNAPSHOT_PROGRESS` until the receiver has
+//! [installed](crate::repair::install) the snapshot. All messages use the link `self.purpose`, which is this node's
+//! separate link to the peer for Raft snapshots.
 //!
 //! The response to any message can end the transfer. For example, a receiver that does not need the snapshot says so in
 //! its response to `SNAPSHOT_BEGIN`.
@@ -55,7 +57,8 @@ impl From<io::Error> for TransferEnd {
 }
 
 impl Connection {
-    /// Send the newest Raft snapshot, and wait until the receiver has installed it.
+    /// Send the newest Raft snapshot, and wait until the receiver has installed it. `vote` names this leader and its
+    /// term. A receiver that knows a higher vote installs nothing, and responds with that vote.
     pub(super) async fn send_snapshot(&self, vote: Vote) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let Err(end) = self.send_until_end(vote).await;
         match end {
@@ -125,6 +128,7 @@ impl Connection {
         let (progress, _) = response.map_err(rpc_error)?;
         match progress {
             Progress::Working { .. } => Ok(()),
+            // Despite its name, this response stands for all the cases of `Done`.
             Progress::Installed { vote } => Err(TransferEnd::Done(SnapshotResponse::new(vote.into()))),
             Progress::Failed { why } => {
                 tracing::warn!("node {} could not install a snapshot: {why}", self.node);
