@@ -35,6 +35,7 @@ impl State {
 
     /// The link count that a directory must have: two, and one for each subdirectory.
     fn directory_links(&self, ino: Ino) -> u32 {
+        // `cookies` is the index for listings: it maps a directory and a position in its listing to a name.
         let listed = self.derived.cookies.range((ino, 0)..=(ino, u64::MAX));
         let children = listed.filter_map(|(_, name)| self.dentry(ino, name));
         let subdirectories = children.filter(|dentry| self.inode(dentry.ino).is_ok_and(|inode| inode.is_directory()));
@@ -75,8 +76,9 @@ impl State {
         ensure("I12", valid, || format!("inode {} counts {} attribute bytes but has {bytes}", ino.0, inode.xattr_bytes))
     }
 
-    /// Check that each stored ACL is valid, and in its canonical encoding. An access list must agree with the mode, and
-    /// say more than the mode does (it is not *minimal*). Only a directory may have a default list.
+    /// Check that each stored ACL is valid, and in its canonical encoding. An *access list* says who may use the inode.
+    /// It must agree with the mode, and must not be *minimal*, which means that it says no more than the mode. A
+    /// *default list* is inherited by new inodes, so only a directory may have one.
     fn check_acls(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let lists = self.xattrs_of(ino).filter_map(|(name, value)| Some((AclKind::named(name)?, value)));
         for (kind, value) in lists {
@@ -90,7 +92,8 @@ impl State {
         Ok(())
     }
 
-    /// Check that exactly the inodes without a name have *holders*: sessions that may have the orphan open.
+    /// Check that an inode has *holders* if and only if it has no name. The holders of such an orphan are the sessions
+    /// that may have it open, and `orphans` has their number.
     pub(super) fn check_orphan(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let holders = self.orphans.get(&ino).copied().unwrap_or(0);
         ensure("I7", inode.is_linked() == (holders == 0), || {

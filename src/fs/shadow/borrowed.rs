@@ -1,8 +1,11 @@
 //! What the shadow of a mount with write-behind contains: the borrowed inodes, and what is known about their names.
 //!
-//! The node sends an [`Image`] of each inode that it grants to the mount. The image of a directory does not list the
-//! entries. So if the shadow has no dentry for `/a/f`, the name may still exist in the cluster. The shadow knows that
-//! the name is free only in two cases:
+//! Such a mount changes borrowed inodes without waiting for the cluster, and queues the changes. It executes them on
+//! its [*shadow*](super), a state with only these inodes.
+//!
+//! When the cluster *grants* (lends) an inode to the mount, the node sends a copy of the inode, its [`Image`]. The
+//! image of a directory does not list the entries. So if the shadow has no dentry for `/a/f`, the name may still exist
+//! in the cluster. The shadow knows that the name is free only in two cases:
 //!
 //! * The directory is *complete*: the shadow has all its entries.
 //! * The name is *settled*: the mount has found it free in the cluster, or has changed it itself.
@@ -30,9 +33,11 @@ pub struct Shadow {
     /// Names that need no lookup in the cluster, in directories that are not `complete`. Such a name is free if `state`
     /// has no dentry for it.
     settled_names: BTreeSet<(Ino, Name)>,
-    /// `numbers`, `has_quotas` and `is_scoped` are as in [`DelegationStatus`].
+    /// The unused inode numbers that the cluster has reserved for the inodes that this mount creates.
     pub(super) numbers: Range<u64>,
+    /// A borrowed inode has a quota, or is below one.
     pub(super) has_quotas: bool,
+    /// The mount has a scoped certificate.
     pub(super) is_scoped: bool,
     /// About how much memory the extended attributes take.
     pub(super) xattr_bytes: usize,
@@ -82,6 +87,7 @@ impl Shadow {
         if self.holds(ino) {
             return;
         }
+        // An inode that is no directory has 0 entries too.
         if inode.entries() == 0 {
             self.complete.insert(ino);
         }
@@ -131,7 +137,8 @@ impl Shadow {
 
     /// Whether the delegation has grown so large that it should be returned.
     pub fn is_full(&self) -> bool {
-        // The limit of a delegation also counts the directories above the borrowed inodes. A quarter is left for them.
+        // `DELEGATED_INODES_MAX` limits the borrowed inodes together with all directories above them. The shadow cannot
+        // count those directories, so a quarter of the limit is left for them.
         let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
         let items = self.state.extents.len().saturating_add(self.settled_names.len());
         let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);

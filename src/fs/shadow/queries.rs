@@ -1,8 +1,11 @@
-//! Answering a query from the shadow of a mount with write-behind, which has the changes that the cluster still lacks.
+//! Answering a query on a mount with write-behind, whose queued changes the cluster still lacks.
 //!
-//! For example, a program creates `/a/f`, and calls `stat` while the creation is still queued. The shadow has the
-//! inode, and answers. But the shadow has only the borrowed inodes and no file contents, so it leaves many queries to
-//! the cluster.
+//! The mount has executed these changes on its [*shadow*](super), a state with only the inodes that the mount has
+//! borrowed. For example, a program creates `/a/f`, and calls `stat` while the creation is still queued. The shadow has
+//! the inode, and answers.
+//!
+//! The shadow leaves many queries to the cluster. It may have only some entries of a borrowed directory. And of a
+//! borrowed file it knows which ranges are holes, which suffices for `Seek` and `EmptyBlock`, but not the content.
 
 use super::borrowed::Shadow;
 use crate::{Answer, Query, Refusal, syntax};
@@ -13,8 +16,10 @@ impl Shadow {
         match query {
             Query::Lookup { parent, name } => match self.state.dentry(*parent, name) {
                 Some(found) => self.answer(&Query::Attributes { ino: found.ino }),
+                // The name may still exist in the cluster, unless the shadow knows that the name is free.
                 None => self.knows(*parent, name).then(|| self.state.answer(query)),
             },
+            // A directory is `complete` if the shadow has all its entries.
             Query::ReadDirectory { ino, .. } => self.complete.contains(ino).then(|| self.state.answer(query)),
             // The shadow finds the parent only if it has both the inode and its parent. So an error means that only the
             // cluster knows.

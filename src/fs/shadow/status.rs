@@ -20,14 +20,17 @@ use std::ops::Range;
 pub struct DelegationStatus {
     /// The id of the delegation. `None` if the session has no delegation.
     pub delegation: Option<LogIndex>,
-    /// Why the holder is asked to return the delegation, if it is. For a session without a delegation, `Cause::View`
-    /// here means that no delegation may begin now, because a view is waiting for all delegations to end.
+    /// If the session has a delegation: why the holder is asked to return it, or `None` if the holder may keep it.
+    ///
+    /// If the session has none: `Cause::View` if no delegation may begin now, and otherwise `None`. A snapshot or a
+    /// view for a backup must contain all queued changes, and so waits until the delegations have ended.
     pub recalled: Option<Cause>,
-    /// The leader's clock at the latest entry of the session's queue. The holder chooses the times of its queued
-    /// changes, and estimates the leader's clock for that from `clock` and `answered`.
+    /// The leader's wall clock when it stamped the latest entry of the session's queue. The holder must give times to
+    /// the files that it changes without asking the leader. So it estimates the leader's clock from two readings:
+    /// `clock` and `answered`.
     pub clock: Timestamp,
-    /// The leader's clock when it responded. Earlier releases decode the status without this field, so the field is
-    /// sent separately, in the body of the response. `None` if the leader has not sent it.
+    /// The leader's wall clock when it responded. `None` if the leader is of an earlier release. Such releases must
+    /// still be able to decode the status, so this field is sent separately, in the body of the response.
     #[serde(skip)]
     pub answered: Option<Timestamp>,
     /// The images of those inodes that the latest grant has asked for, and that the session has got.
@@ -66,6 +69,7 @@ impl State {
             let recalled = delegations.is_view_waiting().then_some(Cause::View);
             return DelegationStatus { recalled, ..DelegationStatus::default() };
         };
+        // A grant ignores all but the first `QUEUED_ITEMS_MAX` inodes that it asks for, and may not get all of those.
         let granted: BTreeSet<Ino> =
             asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
         DelegationStatus {
@@ -89,7 +93,8 @@ impl State {
         let inode = self.inodes.get(&ino)?.clone();
         let has_no_holes = inode.allocated() == inode.size();
         let data = if has_no_holes {
-            // A file without holes may have very many extents, so it is described by as few ranges as possible.
+            // The shadow needs only to tell data from holes. So a file without holes is described by one range, however
+            // many extents it has. A length has only 32 bits, so a file of 4 GiB or more needs several ranges.
             let length = |at| u32::try_from(inode.size().saturating_sub(at)).unwrap_or(u32::MAX);
             (0..inode.size()).step_by(u32::MAX as usize).map(|at| (at, length(at))).collect()
         } else {

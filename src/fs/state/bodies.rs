@@ -3,6 +3,9 @@
 //! A node may free the body of an entry once no extent points into it, in the live tree or in any snapshot. For
 //! example, entry 41 has written a file, which was deleted after a snapshot was taken. The body of entry 41 stays until
 //! that snapshot is deleted too.
+//!
+//! Each *tree*, the live one and that of each snapshot, is a [`State`] of its own. Its index `derived.bodies` maps the
+//! log index of each body that the tree uses to the total length of the extents that point into that body.
 
 use super::State;
 use crate::LogIndex;
@@ -20,8 +23,8 @@ impl State {
         !bugs::is_enabled(Bug::SnapshotDataFreed) && self.is_in_snapshot(index)
     }
 
-    /// About how many bytes of this body files use, in the newest tree that refers to the body. The trees are the live
-    /// tree and those of the snapshots.
+    /// An estimate of the size of a body, for a node that does not have the body on its disk: the bytes of the body
+    /// that files use. Only the newest tree that refers to the body is counted.
     pub fn used_bytes(&self, index: LogIndex) -> u64 {
         let used = self.trees().find_map(|tree| tree.derived.bodies.get(&index).copied());
         // Bytes that several files share count once for each file, so the sum can exceed the size of any body.

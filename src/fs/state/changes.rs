@@ -6,7 +6,8 @@
 //! [`State::compute_derived`] computes from scratch.
 //!
 //! One of the indexes has the *total* of each directory: the names and bytes below it, which quotas limit. That index
-//! exists only while there are quotas.
+//! exists only while there are quotas. It takes the bytes of a file from the inode's count of allocated bytes. So a
+//! write changes the totals when it updates the inode, and not when it puts or removes an extent.
 
 use super::derived::Derived;
 use super::inode::Inode;
@@ -38,7 +39,7 @@ impl State {
         }
     }
 
-    /// Change metadata of an inode, and with it the change index and the ctime.
+    /// As [`State::update_inode`], but also set the inode's ctime, and `change`, the log index of its last change.
     pub(crate) fn update_metadata(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut Inode)) {
         self.update_inode(ino, |inode| {
             change(inode);

@@ -1,8 +1,10 @@
 //! Finding an inode or a name, with the refusal that a command or query returns if it is missing or of the wrong kind.
 //!
-//! For example, a write calls [`State::file`], which fails with `IsDirectory` for a directory. In the tree of a
-//! snapshot, these lookups hide the inodes that are not [lasting](Inode::is_lasting): orphans, and files that expire or
-//! are ephemeral.
+//! For example, a write calls [`State::file`], which fails with `IsDirectory` for a directory.
+//!
+//! The tree of a snapshot is a [`State`] too, with `is_snapshot` set. It is a clone of the live state, and so contains
+//! inodes that a snapshot must not show: orphans, and files that expire or are ephemeral. In such a tree, the lookups
+//! here hide these inodes, and find only the others, which are called [*lasting*](Inode::is_lasting).
 
 use super::State;
 use super::inode::Inode;
@@ -26,7 +28,7 @@ impl State {
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchName) }
     }
 
-    /// An inode that still has a name. Commands that act on the file at a name treat one without a name as deleted.
+    /// An inode that still has a name. For the commands that use this lookup, an orphan counts as deleted.
     pub(crate) fn linked_inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchInode) }
@@ -42,7 +44,7 @@ impl State {
         }
     }
 
-    /// The entry with this name. The tree of a snapshot hides the names of the inodes that it hides.
+    /// The directory entry with this name. The tree of a snapshot hides the names of the inodes that it hides.
     pub(crate) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
         let dentry = *self.dentries.get(&(parent, name.clone()))?;
         let is_visible = !self.is_snapshot || self.inode(dentry.ino).is_ok();

@@ -11,8 +11,9 @@ use crate::{DELEGATIONS_FORMAT, FORMAT_MIN, OUTAGES_FORMAT, SNAPSHOTS_FORMAT};
 impl State {
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // The witnesses and `early_deletion` are optional in every format. An absent part adds nothing, so that the
-        // hash equals that of the releases that do not know the part.
+        // Two parts count when they are present, and not by the format: the record of the witnesses, and the record of
+        // when scheduled snapshots were last deleted early to make room. An absent part adds nothing, so that the hash
+        // equals that of the releases that do not know the part.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));
@@ -28,7 +29,8 @@ impl State {
     fn hash_by_format(&self) -> u128 {
         let format = self.format;
 
-        // The parts from before delegations.
+        // Formats 2 (`FORMAT_MIN`) to 8. The hash has included the number of the format since 3, the quotas since 5,
+        // the next fencing token since 6, and the lifetimes of sessions since 7.
         let oldest_parts = self.hash_of_oldest_parts();
         let quotas = self.quotas.digest();
         let next_token = self.locks.next_token();
@@ -40,8 +42,9 @@ impl State {
             _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
         };
 
-        // Each later format has added a part: delegations (9), snapshots (10), losses (11), corrections (12) and
-        // outages (13). The last arm is for format 11 and all later ones.
+        // Each later format has added a part: delegations (9), snapshots (10), the records of lost write-behind queues
+        // (11), the corrections of defragmented files (12) and outages (13). The last arm is for format 11 and all
+        // later ones.
         let delegations = self.delegations.digests();
         match format {
             ..DELEGATIONS_FORMAT => base,
@@ -55,7 +58,8 @@ impl State {
         }
     }
 
-    /// Add the corrections to a hash. If there are none, the hash stays as it was in the formats before corrections.
+    /// Add the *corrections* to a hash. A defragmented file has such a number, so that a restore still recognizes the
+    /// file as equal to its copy. If there are no corrections, the hash stays as it was in the formats before them.
     pub(super) fn with_corrections(&self, hash: u128) -> u128 {
         if self.corrections.len() == 0 { hash } else { hash_of(&(hash, self.corrections.digest())) }
     }

@@ -1,8 +1,10 @@
 //! Storing access control lists as extended attributes, and keeping them consistent with the mode.
 //!
-//! The *access list* of an inode and its mode say partly the same, so a change of one also changes the other. For
-//! example, `chmod g-w` removes the write permission from the list's *mask*, which limits named users and all groups. A
-//! *minimal* list says no more than the mode, and is not stored.
+//! The *access list* of an inode says who may use the inode. Three items of the list mirror the permission bits of the
+//! mode: the owner, the *mask* (which limits named users and all groups), and the others. So a change of the list also
+//! changes the mode, and the other way round. For example, `chmod g-w` removes the write permission from the mask.
+//! [`Acl::mode`] gives the permission bits that a list mirrors. A *minimal* list has no mask and names nobody, so it
+//! says no more than the mode. A minimal access list is not stored.
 //!
 //! A directory may also have a *default list*, which new inodes in the directory inherit.
 
@@ -61,8 +63,10 @@ impl State {
         }
     }
 
-    /// Set a list, or remove it if `value` is `None`. Removing a list that does not exist succeeds. Setting an access
-    /// list clears the setgid bit unless `keep_setgid` says that the caller may set that bit.
+    /// Set a list, or remove it if `value` is `None`. Removing a list that does not exist succeeds.
+    ///
+    /// As in Linux, setting an access list clears the setgid bit, unless the calling program is in the inode's group or
+    /// is privileged. Only the client knows the groups of the program, so the client decides, and sends `keep_setgid`.
     pub(crate) fn set_acl(
         &mut self,
         entry: &Entry,

@@ -12,8 +12,12 @@ use crate::state::{Entry, State};
 use crate::{Command, Outcome, Refusal, Reply};
 
 impl State {
-    /// Execute a command. If it succeeds, renew the deadlines of the temporary files that it has changed, and record
-    /// its event for `keelfs watch`.
+    /// Execute a command. Two steps follow if it succeeds:
+    ///
+    /// * In a folder for temporary files with the word `unchanged`, a file expires some time after its last change. So
+    ///   each such file that the command has changed gets a later deadline.
+    /// * Some kinds of command *imply* an event for `keelfs watch`, as `SetXattr` implies a change of attributes. That
+    ///   event is recorded here. Other events are recorded by the methods of the commands.
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
         // The inodes are looked up first, because the command may change the names by which they are found.
         let renewable = self.renewable_by(command);
@@ -27,7 +31,7 @@ impl State {
 
     fn dispatch(&mut self, entry: &Entry, command: &Command) -> Outcome {
         match command {
-            // These are only valid outside sessions.
+            // `OpenSession` and the commands that nodes propose are only valid outside sessions.
             Command::OpenSession { .. }
             | Command::EndSession { .. }
             | Command::Expire { .. }
@@ -35,7 +39,7 @@ impl State {
             | Command::Recall(_)
             | Command::Rewrite(_)
             | Command::Node(_) => Err(Refusal::Invalid),
-            // `apply_in_session` handles a queued entry itself.
+            // `Queued` comes from a mount with write-behind, and `apply_in_session` handles it without this function.
             Command::Queued(_) => Err(Refusal::Invalid),
             Command::KeepAlive { closed } => self.keep_alive(entry, closed),
             Command::CloseSession => self.close_session(entry),

@@ -12,9 +12,11 @@
 //! request may be executed when it arrives again:
 //!
 //! * `TooManyOutstanding`: the session keeps too many results already.
-//! * `Delegated`: another mount has something that the request needs. That is an inode or space in a quota, which the
-//!   mount has taken for write-behind, or a lock of a mount that has long been silent. The refusal also *recalls* it:
-//!   the state records the need, so that the mount returns its delegation, or the leader ends the silent session.
+//! * `Delegated`: another mount has something that the request needs, and can be made to give it up. The refusal also
+//!   *recalls* that thing, which means that the state records the need. There are two cases:
+//!   * The mount's delegation for write-behind has an inode, or reserves space in a quota. After the recall, the mount
+//!     returns its delegation.
+//!   * The mount holds a lock, but has long been silent. After the recall, the leader ends the mount's session.
 
 mod dispatch;
 
@@ -50,8 +52,8 @@ impl State {
             clock: self.clock,
             session: request.session,
             credentials: request.credentials,
-            // Only the queued changes of write-behind share a body with other commands, and bring the number of the
-            // inode that they create.
+            // The next two fields matter only for the queued changes of write-behind. Several such changes share one
+            // body, each from its `body_offset` on, and `made` is the number that the mount has chosen for a new inode.
             body_offset: 0,
             made: None,
         };
@@ -120,6 +122,7 @@ impl State {
         if let Some(ended) = self.outages.ended.get(&request.session) {
             return self.outcome_after_end(ended, request);
         }
+        // Record that the session is alive, take over the request's `first_outstanding`, and drop the results below it.
         let session = self.renew_session(entry, request)?;
 
         // A mount with write-behind numbers its `Queued` commands itself, and `apply_queued` executes each number only
@@ -147,8 +150,9 @@ impl State {
         self.recall_and_refuse(self.conflicts(command))?;
         let outcome = self.check_body_and_format(command, body_length).and_then(|()| self.execute(entry, command));
 
-        // Delegations reserve space in quotas. If a quota has refused the command, that space may be what it lacks. So
-        // recall these delegations, and refuse the command only for the moment.
+        // A delegation reserves space in quotas for its queued changes. If a quota has refused this command, the
+        // command might fit without these reserves. So recall the delegations that have them, and return `Delegated`
+        // instead of keeping `QuotaExceeded`.
         self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
         if matches!(outcome, Err(Refusal::LockConflict)) {
             self.recall_overdue_lock_holder(request)?;

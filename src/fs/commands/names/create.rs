@@ -3,6 +3,12 @@
 //! A new inode takes its owner from the caller, and inherits from its directory: the access control lists, a deadline,
 //! and the group if the directory has the setgid bit. For example, `mkdir` in a directory with that bit gives the new
 //! directory the same group, and the setgid bit too.
+//!
+//! Creation has three layers, because some commands have made their own checks, or add the name in another way:
+//!
+//! 1. [`State::make`] is the whole command: it checks, and calls `create`.
+//! 2. [`State::create`] calls `create_inode`, adds the name, and applies the deadline of a folder for temporary files.
+//! 3. [`State::create_inode`] builds the inode by [`new_inode`], and stores it by [`State::allocate_inode`].
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
@@ -81,8 +87,10 @@ impl State {
         ino
     }
 
-    /// Store a new inode under the next free number. A mount with write-behind has chosen the number already, from a
-    /// range that was reserved for the mount; then the number is `entry.made`.
+    /// Store a new inode under the next free number, or under `entry.made` if that is set.
+    ///
+    /// A mount with write-behind must know the number before the cluster executes the command. So the mount takes a
+    /// number from a range that was reserved for it, and sends that number along as `made`.
     pub(crate) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
         let ino = entry.made.unwrap_or(Ino(self.next_ino));
         // A reserved number may be far below `next_ino`, which must never fall.
@@ -130,8 +138,11 @@ pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-/// The deadline that a new inode gets from a plain `default-ttl` of its directory, such as `1h`. The other forms make
-/// the directory a folder for temporary files, and [`State::inherit_folder_deadline`] handles those.
+/// The deadline that a new inode gets from a plain `default-ttl` of its directory, such as `1h`.
+///
+/// A `default-ttl` with the word `inside` or `unchanged` makes the directory a folder for temporary files. Such a
+/// setting also applies further below the folder, so the inode's own directory does not suffice to find it.
+/// [`State::inherit_folder_deadline`] applies it afterwards.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
         ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),

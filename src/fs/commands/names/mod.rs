@@ -66,10 +66,13 @@ impl State {
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         // If the file is an orphan, it stops being one.
         self.remove_holders(ino);
-        // The next two calls come before the name is added, because each must see whether the file had a name so far.
-        // The file may enter or leave a folder for temporary files.
+        // The next two calls must see whether the file had a name so far, so they come before `add_name`.
+        //
+        // In a folder for temporary files, a file gets the folder's deadline with its first name. It loses that
+        // deadline when it gets a further name elsewhere.
         self.update_deadline_before_link(entry, ino, parent);
-        // The new file of `keelfs update --rename` becomes ephemeral with its first name.
+        // `keelfs update --rename` writes a nameless file, the *draft*, links it, and renames it over the old file. The
+        // draft is ephemeral from its link to its rename, so that a client that fails in between leaves nothing behind.
         self.begin_draft(entry, ino, name);
 
         self.add_name(entry, parent, name, ino);
@@ -131,8 +134,9 @@ impl State {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
-        // A deadline from a folder for temporary files ends with the last name. Only `expire` puts that deadline back
-        // afterwards, so that `check_lockable` can tell an expired file from one that a program has removed.
+        // If that was the last name, the inode has left any folder for temporary files, and loses the deadline that it
+        // had from the folder. If the inode is removed because it has expired, `expire` puts the deadline back
+        // afterwards. The deadline then marks the orphan as expired, so that `check_lockable` refuses new locks on it.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
@@ -144,8 +148,9 @@ impl State {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
 
-        // For quotas, each directory has a total of what is below it. `remove_name` would update these totals by a walk
-        // to the root for each name. So all names are subtracted at once here, and then removed without that walk.
+        // For quotas, each directory has a total of the names and bytes below it, to which each name of this inode adds
+        // the inode's `weight`. `remove_name` would update these totals by a walk to the root for each name. Instead,
+        // `recount_names` replaces the weight by zero for all names at once, and the names are removed without a walk.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }

@@ -20,7 +20,8 @@ use checks::{check_replace_if, check_target, target_changed};
 use request::Move;
 
 impl State {
-    /// Check and execute a rename. Returns the attributes of the moved inode.
+    /// Check and execute a rename. `seen` has the inodes that the client saw at the two names; the rename is refused if
+    /// it finds others. Returns the attributes of the moved inode.
     pub(crate) fn rename(
         &mut self,
         entry: &Entry,
@@ -29,8 +30,10 @@ impl State {
         mode: RenameMode,
         seen: SeenInodes,
     ) -> Outcome {
-        // The inode at the old name is `source`, with the number `moved`. The inode at the new name, if any, is
-        // `target`, with the number `replaced`.
+        // The checks need both the number of each inode and the inode itself:
+        //
+        // * at the old name, the number is `moved`, and the inode is `source`;
+        // * at the new name, the number is `replaced`, and the inode is `target`. Both are `None` if the name is free.
         let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
         self.linked_directory(to.parent)?;
         let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
@@ -51,12 +54,16 @@ impl State {
         }
         check_replace_if(source, target)?;
         self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
-        // The *draft*, the new file of `keelfs update --rename`, has further checks. If they pass, `end_draft` also
-        // makes the draft an ordinary file. So the call comes last, when nothing else can refuse the rename.
+        // `keelfs update --rename` writes a new file, the *draft*, and renames it over the old file. A draft is
+        // ephemeral until then, so that a failed client leaves none behind. `end_draft` refuses the rename if the draft
+        // may lack attributes of the old file, and otherwise makes the draft an ordinary file. That changes the state,
+        // so the call comes last, when nothing else can refuse the rename.
         if self.is_draft(&from.name, source) {
             self.end_draft(moved, replaced)?;
         }
 
+        // `relink` moves the inode to the new name. Its last argument is the directory that gets a whiteout, if any.
+        // `check_target` has refused an `Exchange` whose new name is free.
         match (mode, replaced) {
             (RenameMode::Exchange, Some(other)) => self.exchange(entry, rename, other),
             (RenameMode::Whiteout, _) => {

@@ -8,6 +8,9 @@
 //! wherever the file was moved. So two inodes that are exchanged cannot both get the index of the rename. Only the
 //! inode with the lower version gets it. For example, `/a` has version 30, `/b` has version 40, and entry 50 exchanges
 //! them. The version at `/a` rises to 40 by itself. The version at `/b` would fall to 30, and becomes 50 instead.
+//!
+//! A program can give a file a *precondition*, `replace-if`: the version that the file's next rename must find at the
+//! new name. The caller has checked the precondition of the moved inode, and this file clears it.
 
 use super::request::Move;
 use crate::commands::names::RequestedMode;
@@ -18,12 +21,14 @@ use crate::{EventKind, Ino};
 /// From this format on, a directory records when it was moved ([`Inode::moved`]), so that an incremental backup can
 /// save everything below it.
 pub(crate) const MOVES_FORMAT: u32 = 5;
-/// What overlayfs reads as a deleted name. Its mode is 0.
+/// A *whiteout*, which a rename can leave at the old name: a device with mode 0 that overlayfs reads as a deleted name.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
 impl State {
-    /// Give the moved inode its new name, in place of the replaced inode. If a whiteout is to take the old name,
-    /// `whiteout_in` is the inode of the old directory.
+    /// Give the moved inode its new name, in place of the replaced inode if there is one.
+    ///
+    /// If `whiteout_in` is `None`, the old name is removed. Otherwise a new whiteout takes the old name, and
+    /// `whiteout_in` is the inode of the old directory, which is needed to create the whiteout.
     pub(super) fn relink(
         &mut self,
         entry: &Entry,
@@ -34,7 +39,8 @@ impl State {
         let deleted = replaced.filter(|ino| self.has_one_name(*ino));
         let has_whiteout = whiteout_in.is_some();
         // An editor saves a file by replacing it with a new one. In a folder for temporary files, the new file has got
-        // a deadline from the folder. If the old file had no such deadline, saving it must not make it temporary.
+        // a deadline from the folder, which is what `expires_inside` tests. If the old file had no such deadline,
+        // saving must not make the file temporary.
         let replaces_permanent = replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside()));
         if replaces_permanent {
             self.end_folder_deadline(moved);

@@ -1,7 +1,9 @@
 //! What describes a rename: what its client has seen at the two names, and what is there now.
 //!
+//! A client looks up both names before it sends a rename, and bases decisions on the inodes that it finds, such as
+//! whether the caller may remove them from a sticky directory. So the command can say which inodes the client has seen.
 //! For example, a client has seen that the new name is free, and another client creates a file there before the rename
-//! is applied. The rename is then refused as `Raced`, and its client looks again.
+//! is applied. The rename is then refused, and its client looks again.
 
 use crate::{Ino, Location};
 
@@ -35,7 +37,8 @@ impl SeenTarget {
 impl SeenInodes {
     pub(crate) const UNCHECKED: SeenInodes = SeenInodes { moved: None, target: SeenTarget::Unchecked };
 
-    /// Decode the fields of [`Command::Rename`](crate::Command::Rename) with these names.
+    /// Convert the fields `moved` and `replaced` of [`Command::Rename`](crate::Command::Rename), which say what the
+    /// client saw at the old name and at the new name.
     pub(crate) fn from_command(moved: Option<Ino>, replaced: Option<Option<Ino>>) -> SeenInodes {
         let target = match replaced {
             None => SeenTarget::Unchecked,

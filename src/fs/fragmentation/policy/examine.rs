@@ -33,7 +33,7 @@ pub struct RewritePolicy<'a> {
     pub body_length: &'a dyn Fn(LogIndex) -> Option<u32>,
     /// What the cluster can afford now.
     pub room: SpareCapacity,
-    /// A file is idle if it was not written after this entry.
+    /// The index of an entry from a while ago. A file is *idle* if it was not written after that entry.
     pub rested: LogIndex,
     /// For tests: everything that a client has written counts as fragmented.
     pub is_eager: bool,
@@ -51,8 +51,11 @@ pub struct FragmentedWindow {
 }
 
 impl RewritePolicy<'_> {
-    /// Whether the file belongs to a running restore, which builds its copies under a hidden name. The restore compares
-    /// the extents of its copies with those of the live files, so the copies must not be rewritten yet.
+    /// Whether the file is a copy that a running restore has built, at or below a hidden name. Such a copy is not
+    /// rewritten until the restore has ended.
+    ///
+    /// A restore leaves a live file in place if the copy has the same data. In the formats before
+    /// `FINGERPRINTS_FORMAT`, it finds that out by comparing their extents, so a rewritten copy would look changed.
     pub(crate) fn is_being_restored(&self, ino: Ino) -> bool {
         // The name of the file, and the names of all directories above it.
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
@@ -82,6 +85,7 @@ impl RewritePolicy<'_> {
 
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
+        // Extents are never empty, so the divisor is not 0.
         let gain_percent = rewritten.gain().saturating_mul(100).checked_div(rewritten.bytes)?;
         Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !is_idle, needs_idle_file })
     }
@@ -137,8 +141,12 @@ impl RewritePolicy<'_> {
         }
 
         // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. Each group gets a
-        // share of the difference, in proportion to its bytes. For example, `stored` is 100 KiB, and this group has 30
-        // of the 60 KiB that are used. It saves half of 40 KiB, or costs 30 KiB if a manual snapshot keeps the body.
+        // share of the difference, in proportion to its bytes. For example, `stored` is 100 KiB, `used` is 60 KiB, and
+        // this group has 30 KiB, so its share is one half:
+        //
+        // * Normally the body is freed, and the group saves (100 - 60) / 2 = 20 KiB. That also holds if a scheduled
+        //   snapshot uses the body, because such a snapshot will be deleted automatically.
+        // * A manual snapshot may keep the body forever. Then `saved` is (0 - 60) / 2 = -30 KiB.
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
         let is_in_manual_snapshot = manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index));
         let freed = if is_in_manual_snapshot { 0 } else { stored };

@@ -1,19 +1,21 @@
-//! Which extents of a window are worth a *rewrite*, which copies them into one new body.
+//! Which extents of a *window*, a mebibyte of a file, are worth a *rewrite*, which copies them into one new body.
 //!
-//! The extents arrive grouped by their bodies, and the groups that should rather stay come first. The longest tail of
-//! this list that frees enough space, or *joins* enough adjacent extents into one, is rewritten. For example, a window
-//! has one body of 900 KiB, and 100 small appends after it. Only the appends are rewritten.
+//! A rewrite frees the *dead* bytes of the old bodies, which no file uses any more, and *joins* adjacent extents into
+//! one. But it should not copy far more than clients write. For example, a window has one body of 900 KiB, and 100
+//! small appends after it. Only the appends are worth a rewrite.
 //!
-//! The comment of [`policy`](super) gives the reasons for the two rules.
+//! The extents arrive as a list of groups, one for each body. The groups that should rather stay come first, so a
+//! rewrite takes a *tail* of the list: the groups from some position to the end. A tail is worth a rewrite if it frees
+//! enough space (the first rule), or joins enough extents (the second rule). See [`policy`](super) for the whole.
 
 use crate::LogIndex;
 
 /// One join is worth as much as freeing so many bytes, because each extent takes memory, and time to read.
 const EXTENT_BYTES: i64 = 384;
 
-/// A smaller gain is not worth an entry.
+/// Each rewrite costs a log entry. A smaller [gain](Tally::gain) is not worth that.
 pub(crate) const GAIN_BYTES_MIN: i64 = 16 << 10;
-/// Fewer joined extents are not worth an entry.
+/// Fewer joins are not worth a log entry.
 const JOINS_MIN: i64 = 16;
 
 /// Sums over a group of extents: those in a window that refer to one body, or to any of several bodies.
@@ -41,7 +43,8 @@ pub(super) struct Choice {
     pub(super) rewritten: Tally,
 }
 
-/// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is.
+/// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is. Each group comes with
+/// the log index of its body. `is_idle` says that the file has not been written for a while.
 pub(super) fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
     let mut rewritten = Tally::default();
     let mut choice = None;
@@ -91,7 +94,7 @@ impl Tally {
     }
 
     /// The second rule: whether at least three quarters of the extents are joined, and no body has over two fifths of
-    /// the bytes.
+    /// the bytes. Each byte then moves into a much larger body, so this rule can copy a byte only a few times.
     fn joins_enough(&self) -> bool {
         let joins_many = self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4);
         let has_only_small_bodies = self.largest <= self.bytes.saturating_mul(2) / 5;

@@ -2,6 +2,9 @@
 //!
 //! For example, a client whose request was queued asks with [`Locks::standing`] whether it has got the lock by now. A
 //! `generation` is the fencing token of a grant.
+//!
+//! A flock always covers the whole file, whatever range its request names. So the range of a request first passes
+//! through [`normalized_range`], which also refuses a range that ends before its start.
 
 use super::commands::normalized_range;
 use super::inode::{Claimant, InodeLocks};
@@ -11,7 +14,7 @@ use std::collections::BTreeSet;
 
 impl Locks {
     /// [`Query::TestLock`](crate::Query::TestLock): the first held lock that conflicts. `None` if the request would
-    /// be granted.
+    /// not be blocked. Waiting requests do not count, because only held locks block a new request.
     pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
         Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
@@ -53,7 +56,8 @@ impl Locks {
 
     /// The waiting requests of a session, by inode.
     pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
-        // `Posix(0)` sorts before all other owners.
+        // The index `waits` has a pair of an owner and an inode for each wait, sorted by the owner's session first.
+        // `Posix(0)` sorts before all other owners, so the pairs of this session begin at `lowest_key`.
         let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
         let waits = self.waits.range(lowest_key..).take_while(|(claimant, _)| claimant.session == session);
         let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
@@ -68,13 +72,15 @@ impl Locks {
         self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 
-    /// As [`Locks::export`], but only the inodes from the number `first` on.
+    /// The locks of each inode from the number `first` on, in the order of the numbers. An inode that once had an
+    /// exclusive lock is listed even without locks, because it keeps its last fencing token.
     pub fn from(&self, first: Ino) -> impl Iterator<Item = (Ino, &InodeLocks)> {
         self.inodes.range(first..).map(|(ino, locks)| (*ino, &**locks))
     }
 
     /// The number of files with locks or waiting requests. A file counts once for each session that has some.
     pub fn locked_files(&self) -> usize {
+        // The index `sessions` has one item for each pair of a session and such a file.
         self.sessions.len()
     }
 

@@ -4,9 +4,11 @@
 //! its lock is split into two ranges, and [`InodeLocks::grant_waiters`] gives B its lock.
 //!
 //! There are two *families* of locks, which never conflict with each other: POSIX locks (`fcntl(2)`), and flocks
-//! (`flock(2)`). Ranges include their end.
+//! (`flock(2)`). Ranges include their end. An *owner* is the kernel's number for whoever has taken a lock, such as a
+//! process. That number is unique only within a session, so a [`Claimant`] pairs the owner with its session.
 //!
-//! The `generation` of a lock is its fencing token. Tokens rise over all inodes together, so the caller passes in
+//! Each exclusive grant gets a new fencing token, which the code calls the `generation` of the lock. A token must also
+//! exceed the earlier tokens of other inodes, which this module does not see. So the functions that grant locks take
 //! `next_token`, the lowest token that an exclusive grant may get.
 //!
 //! [`held`] has the data, and changes the held ranges. [`waiters`] handles the queue, and [`check`] verifies the

@@ -3,6 +3,9 @@
 //! A waiter is blocked by each conflicting held lock, and by each conflicting earlier waiter. For example, A holds a
 //! file exclusively. B waits for an exclusive lock, and then C for a shared one. When A unlocks, B gets its lock, and C
 //! waits for B.
+//!
+//! A *grant* turns a request into a held lock, which replaces whatever the same owner holds in that range. An owner is
+//! identified by a [`Claimant`]: the kernel's number for the owner, together with the session.
 
 use super::held::{InodeLocks, is_replaced_by};
 use super::relations::{Claimant, conflicts, contains};
@@ -11,8 +14,8 @@ use crate::{LockHolder, LockMode, LockOwner, LockRange};
 impl InodeLocks {
     /// Append a request to the queue.
     ///
-    /// An owner that holds a flock, and has to wait for the other mode, loses its lock meanwhile, as `flock(2)` allows.
-    /// Otherwise two owners of a shared flock that both ask for an exclusive one would wait for each other forever.
+    /// Two owners of a shared flock that both ask for an exclusive one would wait for each other forever. So an owner
+    /// that has to wait for a flock first loses the flock that it holds (`clear`), as `flock(2)` allows.
     pub fn queue(&mut self, request: &LockHolder) {
         if matches!(request.owner, LockOwner::Flock(_)) {
             self.clear(request);
@@ -32,8 +35,9 @@ impl InodeLocks {
         self.waiting.iter().any(|waiter| Claimant::of(waiter) == claimant && waiter.range == range)
     }
 
-    /// Grant all requests that are not blocked, in order. Every change must end with this call, so that every remaining
-    /// waiter is blocked (L4).
+    /// Grant all requests that are not blocked, in order. Every change of the locks must end with this call, so that
+    /// every remaining waiter is blocked (invariant L4 of [`InodeLocks`]). `next_token` is the lowest fencing token
+    /// that an exclusive grant may get.
     pub fn grant_waiters(&mut self, next_token: u64) {
         let mut position = 0;
         while let Some(waiter) = self.waiting.get(position).copied() {
@@ -44,8 +48,12 @@ impl InodeLocks {
             self.waiting.remove(position);
 
             // Usually a grant can only block more waiters, so the search continues at this position. But a grant that
-            // turns an exclusive range of its owner into a shared one may unblock earlier shared waiters. Then the
-            // search goes back to the first of those.
+            // turns an exclusive range of its owner into a shared one may unblock an earlier waiter:
+            //
+            // 1. A holds bytes 0 to 9 exclusively, and X holds bytes 10 to 19 exclusively.
+            // 2. B waits for a shared lock on 0 to 9. Then A waits for a shared lock on 0 to 19.
+            // 3. X unlocks. The search passes B, which A still blocks, and grants A's request.
+            // 4. A's lock on 0 to 9 is now shared. So the search must go back to B.
             if self.would_downgrade(&waiter) {
                 // The grant can free only shared waiters that an exclusive lock of this owner on this range would
                 // block.
