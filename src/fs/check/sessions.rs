@@ -15,7 +15,9 @@ impl State {
         self.check_records_have_sessions()
     }
 
-    /// Check that each session has the right count of the replies that are kept for retried requests.
+    /// The state keeps replies in case a client repeats a request. A client numbers its requests, and needs no reply
+    /// with a number below its `first_outstanding`. Check that no such old reply is kept, and that each session's count
+    /// of its kept replies is right, and within the limit.
     fn check_reply_counts(&self) -> Result<(), Broken> {
         // `outages.ended` has the recently expired sessions of mounts, whose replies are kept too.
         for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
@@ -43,7 +45,8 @@ impl State {
         let stray = self.outages.mounts.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
 
-        // The incident of a program that is still fenced needs its session too. That of a restarted program may stay.
+        // An *incident* records that an outage has hit a program. While the program still has the problem, usually
+        // because its mount has fenced it, the incident needs its session. That of a restarted program may stay.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
@@ -54,8 +57,8 @@ impl State {
         ensure("I8", stray.is_none(), || format!("reply of a missing session: {stray:?}"))
     }
 
-    /// Check the *holds*, each of which says that a session may have an orphan open. The sessions must exist, and each
-    /// orphan must have the right count of its holders.
+    /// Check the *holds*, each of which says that a session may have an orphan (an inode without a name) open. The
+    /// sessions must exist, and each orphan must have the right count of its holders.
     pub(super) fn check_holds(&self) -> Result<(), Broken> {
         let mut holders: BTreeMap<Ino, u32> = BTreeMap::new();
         for ((session, ino), ()) in self.holds.iter() {
@@ -75,6 +78,7 @@ impl State {
         // `Share::Above` is a share in a directory above the borrowed inodes. Any other share is that of the borrower.
         let is_share_allowed = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
 
+        // Reserved inode numbers must lie below `next_ino`, or the state would give them to other new inodes too.
         let queues_fit =
             queues.iter().all(|(id, queue)| self.sessions.contains(id) && queue.numbers.end <= self.next_ino);
         let delegations_fit =

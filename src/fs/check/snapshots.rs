@@ -4,7 +4,8 @@
 //! one file was written since the newest snapshot, only that inode is checked in the snapshot. Each failure names the
 //! broken invariant by its number in the comment of [`State`].
 //!
-//! The *sum* of a map is the sum of the hashes of its items, which the map keeps up to date.
+//! Each map of a tree keeps its *sum* up to date: the sum of the hashes of its items, from which the hash of the tree
+//! is computed. Each tree also has `derived` indexes, which follow from its maps and make lookups fast.
 
 use crate::state::State;
 use crate::state::trees::Snapshot;
@@ -25,7 +26,8 @@ impl State {
             let in_snapshot =
                 |broken: Broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken };
             ensure("I22", tree.tree_hash() == record.hash, || "it has changed".into()).map_err(in_snapshot)?;
-            // Lookups in a snapshot hide the inodes that expire or are ephemeral, but the checks must see all inodes.
+            // While `is_snapshot` is set, lookups hide the inodes that have no name, expire or are ephemeral. The
+            // checks must see all inodes, so they run on a clone without that flag.
             let with_hidden = State { is_snapshot: false, ..State::clone(tree) };
             with_hidden.check_against(newer).map_err(in_snapshot)?;
         }
@@ -37,8 +39,8 @@ impl State {
     fn check_against(&self, newer: &State) -> Result<(), Broken> {
         let State { inodes, dentries, extents, xattrs, derived, .. } = self;
 
-        // The sums of `newer` are checked already. So a sum of this tree is right if the items in which the two maps
-        // differ account for the difference between their sums.
+        // `diff_is_complete` tests that the items in which two maps differ account for the difference between their
+        // sums. The sums of `newer` are checked already, so the sums of this tree are then right too.
         let sums_agree = [
             inodes.diff_is_complete(&newer.inodes),
             dentries.diff_is_complete(&newer.dentries),
@@ -47,6 +49,8 @@ impl State {
         ];
         ensure("I11", !sums_agree.contains(&false), || "a sum is wrong".into())?;
 
+        // Collect the inodes that a difference concerns. `diff` yields each differing key with its values in the two
+        // maps, and `None` lets the comparison begin at the first key.
         let mut changed: BTreeSet<Ino> = inodes.diff(&newer.inodes, None).map(|(ino, ..)| *ino).collect();
         changed.extend(extents.diff(&newer.extents, None).map(|((ino, _), ..)| *ino));
         changed.extend(xattrs.diff(&newer.xattrs, None).map(|((ino, _), ..)| *ino));
@@ -55,8 +59,8 @@ impl State {
             changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino));
         }
 
-        // The derived indexes `cookies` and `links` must have one item for each dentry. The index `bodies` must list
-        // each body to which an extent refers.
+        // `cookies` finds a name by its position in a listing, and `links` finds the names of an inode, so each must
+        // have one item for each dentry. `bodies` must list each log entry in which an extent has its data.
         let has_all_names = derived.cookies.len() == dentries.len() && derived.links.len() == dentries.len();
         let has_bodies =
             |ino: &Ino| self.extents_of(*ino).all(|(_, extent)| derived.bodies.contains_key(&extent.index));

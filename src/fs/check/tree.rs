@@ -63,7 +63,8 @@ impl State {
         Ok(())
     }
 
-    /// Check that no two regular files have the same version.
+    /// Check that no two regular files have the same version. A conditional rename compares only the version of the
+    /// file at a name, and would otherwise not notice that another file has taken that name.
     pub(super) fn check_versions(&self) -> Result<(), Broken> {
         let mut seen = BTreeMap::new();
         let files = self.inodes.iter().filter(|(_, inode)| matches!(inode.kind, InodeKind::File { .. }));
@@ -76,7 +77,8 @@ impl State {
         Ok(())
     }
 
-    /// Check that each inode with a deadline from a folder for temporary files has all its names below such folders.
+    /// Files that are created in a *folder for temporary files* get a deadline, which must end when they are moved out.
+    /// Check that each inode with such a deadline (`expires_inside`) has all its names below such folders.
     pub(super) fn check_folder_deadlines(&self) -> Result<(), Broken> {
         for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
             let is_inside = self.derived.parents(*ino).all(|parent| self.folder_of(parent).is_some());
@@ -85,8 +87,11 @@ impl State {
         Ok(())
     }
 
-    /// Check that the root exists, and that these records belong to existing inodes: extents, corrections (which
-    /// defragmentation leaves), extended attributes, and the counts of the holders of orphans.
+    /// Check that the root exists, and that these records belong to existing inodes:
+    ///
+    /// * extents and extended attributes;
+    /// * `corrections`, which keep the hash of a file's extents unchanged when the file is defragmented;
+    /// * `orphans`, which counts for each inode without a name the sessions that may have it open.
     pub(super) fn check_inodes_exist(&self) -> Result<(), Broken> {
         let root = self.inodes.get(&Ino::ROOT).is_some_and(|inode| inode.is_directory());
         ensure("I4", root, || "the root is missing".into())?;
@@ -102,6 +107,7 @@ impl State {
         ensure("I7", orphan.is_none(), || format!("orphan without an inode: {orphan:?}"))
     }
 
+    /// Check that each quota belongs to an existing directory, and has a limit.
     pub(super) fn check_quota_owners(&self) -> Result<(), Broken> {
         let is_valid = |ino: Ino, quota: &Quota| self.directory(ino).is_ok() && quota.is_limited();
         let stray = self.quotas.iter().find(|(ino, quota)| !is_valid(**ino, quota));

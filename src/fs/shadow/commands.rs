@@ -1,5 +1,9 @@
 //! Executing a command on the shadow, so that a mount with write-behind can reply before the cluster has the command.
 //!
+//! Such a mount borrows inodes from the cluster, and queues its changes of them. Its [shadow](super) is a state with
+//! only the borrowed inodes, on which the mount runs the real state machine. The cluster also reserves a range of inode
+//! numbers for the mount (`numbers`), from which the shadow numbers the inodes that it creates.
+//!
 //! The mount first calls [`Shadow::plan`]. For example, the plan for creating `/a/f` may say that the shadow lacks
 //! `/a`, and does not know what is at the name `f`. The mount fetches both, and asks again. Once the plan is
 //! [`Plan::Ready`], [`Shadow::execute`] returns the reply for the program, and the [`Change`] to queue for the cluster.
@@ -14,8 +18,9 @@ use crate::{Change, Command, Credentials, Ino, Location, Name, Refusal, Reply, T
 /// Whether a shadow can execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The shadow can execute the command. `file` is the file to which the command may give a new version. The caller
-    /// needs to know that file, because all changes in one log entry together may give only one file a new version.
+    /// The shadow can execute the command. `file` is the file to which the command may give a new version. A version is
+    /// the index of a log entry, and no two files may have the same version. So the caller, which packs queued changes
+    /// into entries, must not let one entry give new versions to two files.
     Ready { file: Option<Ino> },
     /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
     /// numbers for new inodes.
@@ -69,6 +74,7 @@ impl Shadow {
             clock: time,
             session: self.session,
             credentials,
+            // The shadow never reads contents, so it does not matter where the data will be in the entry's body.
             body_offset: 0,
             made,
         };
@@ -98,14 +104,18 @@ impl Shadow {
     /// Update what the shadow keeps beside its state, after a command has succeeded. `made` is the inode that the
     /// command has created.
     fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
-        // The command may have removed a name. The shadow must then know that the name is free.
+        // The shadow may have only some dentries of a directory, so a missing dentry does not prove that a name is
+        // free. But the command may have removed a name. So its names are *settled*: from now on, only the shadow's
+        // dentries say what is at these names.
         for (parent, name) in names_in(command) {
             self.settle_name(parent, name);
         }
         if let Some(ino) = made {
+            // The number is used up. A new inode has no entries, so the shadow knows all of them.
             self.numbers.next();
             self.complete.insert(ino);
         }
+        // This estimate of memory helps to decide when the shadow is so large that its inodes should be returned.
         if let Command::SetXattr { value, .. } = command {
             self.xattr_bytes = self.xattr_bytes.saturating_add(value.len()).saturating_add(ITEM_BYTES);
         }

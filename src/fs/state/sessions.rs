@@ -18,8 +18,9 @@ impl State {
         ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
     }
 
-    /// How long a session may be silent, in nanoseconds: the lifetime that it has chosen for itself, or else that of
-    /// its delegation. `None` if the session has neither, and so has the default lifetime.
+    /// How long a session may be silent, in nanoseconds. A session can choose that lifetime for itself. Otherwise, if
+    /// the session has a delegation (it has borrowed inodes for write-behind), the delegation says how long its holder
+    /// may be silent. `None` if the session has neither, and so has the default lifetime, [`SESSION_TTL_NS`].
     pub fn lifetime(&self, id: SessionId) -> Option<u64> {
         self.lifetimes.get(&id).copied().or_else(|| Some(self.delegations.active.get(&id)?.lifetime_ns))
     }
@@ -44,7 +45,7 @@ impl State {
         Some(session)
     }
 
-    /// Begin or change the delegation of a session, or end it with `None`.
+    /// Begin or change the delegation of a session, or end it with `None`. Does nothing if the session does not exist.
     pub(crate) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
         let Some(session) = self.sessions.get(&id) else { return };
         // A delegation has its own lifetime, so the deadline of the session may change. The old deadline leaves the
@@ -56,8 +57,8 @@ impl State {
             active.insert(id, delegation);
         } else if active.contains(&id) {
             active.remove(&id);
-            // `shares` is ordered by inode, so the items of this session are scattered over the map. They are dropped
-            // by building the map anew from the items of the other sessions.
+            // `shares` marks the inodes that each delegation involves, so the shares of this session must go too. The
+            // map is ordered by inode, and they are scattered over it. So it is built anew from the other shares.
             let old_shares = std::mem::take(shares);
             let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
             shares.extend(of_others.map(|(key, share)| (*key, *share)));
@@ -70,7 +71,8 @@ impl State {
         self.delegations.active.len() > 0
     }
 
-    /// The text that a client gave to describe its session. The session may have ended, if its replies are still kept.
+    /// The text that a client gave to describe its session. This also finds the recently expired sessions of mounts,
+    /// which `outages.ended` keeps so that a waiting call can still get its reply.
     pub fn session_label(&self, session: SessionId) -> Option<&str> {
         let found = self.sessions.get(&session).or_else(|| self.outages.ended.get(&session));
         found.map(|session| &*session.label)

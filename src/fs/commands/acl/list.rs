@@ -1,5 +1,11 @@
 //! One POSIX access control list, and its encoding.
 //!
+//! A mode has permissions for the owner, the owning group and the others. A list can add entries for further users and
+//! groups, which are called *named* because the entries have their ids. The list then also has a *mask*, an upper limit
+//! of the permissions of named users and of all groups. The group bits of the mode show the mask, if there is one. For
+//! example, the list `user::rw-, user:1000:rw-, group::---, mask::r--, other::---` lets user 1000 only read, and has
+//! the mode 0640.
+//!
 //! A list is an extended attribute with the name and the format that Linux uses (`linux/posix_acl_xattr.h`). All
 //! numbers are little-endian:
 //!
@@ -9,9 +15,8 @@
 //! tags  = 1 owner, 2 named user, 4 owning group, 8 named group, 16 mask, 32 others; in this order
 //! ```
 //!
-//! The mask limits the permissions of named users and of all groups. If there is one, the group bits of the mode show
-//! the mask. An access list without mask and named entries is equivalent to a mode (a *minimal* list) and is not
-//! stored.
+//! A list without mask and named entries is *minimal*: it says no more than a mode. If an inode's own list (its *access
+//! list*) is minimal, only the mode is stored.
 
 use crate::Refusal;
 use bytes::Bytes;
@@ -48,8 +53,8 @@ pub(crate) struct Acl {
     others: u16,
 }
 
-/// Permissions of a named user or group. Entries keep the order in which they were set, because the kernel uses the
-/// first match.
+/// Permissions of a named user or group. A list may name the same user twice, and the kernel then uses the first of
+/// these entries. So entries keep the order in which they were set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Named {
     pub(super) id: u32,
@@ -65,7 +70,7 @@ struct AclEntry {
 
 impl Acl {
     /// Decode a list in the format of Linux. Fails with `Invalid` if the list is invalid by acl(5), and with
-    /// `XattrTooLarge` if the kernel could not read it back.
+    /// `XattrTooLarge` if the list is larger than the one page that the kernel requests when it reads a list.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);

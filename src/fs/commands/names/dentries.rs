@@ -1,10 +1,13 @@
 //! Adding, removing and finding the dentries of a directory. A dentry maps a directory and a name to an inode.
 //!
 //! The changes here cannot fail, because the calling command has made all checks. Each updates the directory: its count
-//! of entries, its link count and its times. The caller updates the inode that gets or loses the name. For example,
-//! `unlink` calls [`State::remove_name`], and then lowers the link count of the file.
+//! of dentries (`entries`) and its link count. The parameter `entry` is no dentry, but the log entry that is being
+//! applied; its `mark_content` gives the directory a new version and new times.
 //!
-//! Each dentry has a *cookie*, its position in listings.
+//! The caller updates the inode that gets or loses the name. For example, `unlink` calls [`State::remove_name`], and
+//! then lowers the link count of the file.
+//!
+//! Each dentry has a *cookie*, its position in listings. A new name gets the next cookie of its directory.
 
 use crate::state::inode::InodeKind;
 use crate::state::records::Dentry;
@@ -43,7 +46,7 @@ impl State {
         });
     }
 
-    /// Make an existing name refer to another inode.
+    /// Make an existing name refer to another inode. The name keeps its cookie, and so its position in listings.
     pub(crate) fn replace_dentry(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
         let Some(old) = self.dentry(parent, name) else { return };
         let removed = self.dotdot_links(old.ino);
@@ -62,14 +65,15 @@ impl State {
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
     pub(crate) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
-        // One index gives the directory and the cookie of each name, and another one the name for these two.
+        // `all_links` gives the directory and the cookie of each name, and `cookies` maps these two to the name.
         self.derived.all_links(ino).filter_map(|(parent, cookie)| {
             let name = self.derived.cookies.get(&(parent, cookie))?;
             Some((parent, name.clone()))
         })
     }
 
-    /// One path of an inode, with a slash before each name. `None` if the inode has no name, or the path is too long.
+    /// One path of an inode, with a slash before each name, so the path of the root is empty. `None` if the inode has
+    /// no name, or the path is too long.
     pub(crate) fn path_to(&self, mut ino: Ino) -> Option<Vec<u8>> {
         let mut names = Vec::new();
         let mut bytes_left = PATH_BYTES_MAX;

@@ -1,7 +1,10 @@
 //! The reasons to refuse a rename. Nothing here changes the state.
 //!
-//! For example, `/a` cannot be moved to `/a/b/c`, and a file cannot replace a directory. `source` is the inode at the
-//! old name, and `target` is the inode at the new name, if any.
+//! For example, `/a` cannot be moved to `/a/b/c`, and a file cannot replace a directory.
+//!
+//! The inode at the old name (`from`) is `source`, and has the number `moved`. The inode at the new name (`to`), if
+//! any, is `target`, and has the number `replaced`. A [`RenameMode`] is a flag of `renameat2(2)`: `Exchange` swaps the
+//! two inodes, and `Whiteout` is like `Replace`, but leaves a marker for overlayfs at the old name.
 
 use super::request::Move;
 use crate::state::State;
@@ -42,8 +45,9 @@ impl RenameMode {
     }
 }
 
-/// The refusal if the new name is not as the client saw it. `Raced` tells the client to look again, and retry. But an
-/// exchange needs an inode at the new name, so it fails with `NoSuchName` if that name is free by now.
+/// A rename can say what its client has seen at the new name, which another client may have changed since. This is the
+/// refusal for that case, in which `replaced` is the inode at the new name now. `Raced` tells the client to look again,
+/// and retry. But an exchange needs an inode at the new name, so it fails with `NoSuchName` if that name is free.
 pub(super) fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     match replaced {
         None if mode == RenameMode::Exchange => Refusal::NoSuchName,
@@ -67,7 +71,9 @@ pub(super) fn check_target(mode: RenameMode, source: &Inode, target: Option<&Ino
     }
 }
 
-/// Check the precondition of `source`, if it has one. The expected version 0 means that the new name must be free.
+/// A program can make the next rename of a file conditional, by setting the attribute `user.keelfs.replace-if` of
+/// `source` to the version that `target` must have. Check that condition, if there is one. The version 0 means that the
+/// new name must be free.
 pub(super) fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (source.replace_if(), target) {
         (None, _) | (Some(LogIndex(0)), None) => Ok(()),

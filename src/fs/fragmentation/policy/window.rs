@@ -1,5 +1,10 @@
-//! The units of defragmentation: a file is examined in *windows* of one mebibyte, and is changed by *rewrites*, the
-//! commands that each copy some extents into one new body.
+//! The units of defragmentation: windows and rewrites.
+//!
+//! Each write makes an extent, which points into the *body* (the data) of the write's log entry. Many small writes thus
+//! leave many extents. And a body keeps all its disk space while any extent points into it, even if its other bytes are
+//! *dead*: no longer used by any file. A *rewrite* is the command that mends both, by copying some extents into one new
+//! body. A body has at most one mebibyte, and a file is examined in *windows* of that size. [`policy`](super) decides
+//! which extents of a window are worth a rewrite.
 
 use crate::state::records::Extent;
 use crate::{CopiedExtent, Ino, Rewrite};
@@ -23,7 +28,8 @@ impl Window {
     }
 }
 
-/// An extent that begins at the file offset `start`, in the form in which a rewrite names it.
+/// An extent that begins at the file offset `start`, in the form in which a rewrite names it. Its data is at `offset`
+/// in the body of the log entry `index`.
 pub(crate) fn copied(start: u64, &Extent { length, index, offset }: &Extent) -> CopiedExtent {
     CopiedExtent { start, length, index, offset }
 }

@@ -4,9 +4,10 @@
 //! directory, and replaces the client's root by the real number of the directory. For example, a `Rename` is refused if
 //! its source or its target is outside.
 //!
-//! Decision: a restore builds its tree beside the old one, and needs space for both. So quotas usually do not refuse
-//! the steps that build the tree. A scoped client could fill the disks with such steps, so they are refused while the
-//! usage of a quota at or above the directory is more than twice its limit.
+//! Decision: quotas usually do not refuse the steps (`Command::Restore`) by which a restore builds its tree, because
+//! the new tree is built beside the old one, and both need space. But a scoped client could fill the disks with such
+//! steps. So they are refused here while a quota at or above the directory is used to more than twice its limit: once
+//! for the old tree, and once for the new one.
 
 use super::command_rules::{inodes_of, needs_the_whole_tree, releases_locks};
 use super::dependent::Dependent;
@@ -19,6 +20,9 @@ use keelfs_base::limits::OBJECTS_MAX;
 impl State {
     /// Translate the command of a client that may use only the directory at this path into the command that the cluster
     /// executes. Fails if the command names something outside.
+    ///
+    /// The node runs this check like a query. So the result comes with its *dependencies*: the names and inodes whose
+    /// change could alter the result.
     pub fn admit(&self, command: &Command, path: &[u8], has_used: HasUsed) -> Dependent<Result<Command, Refusal>> {
         match (self.subtree(path, has_used), command) {
             // These commands work even if the directory does not exist. They concern only the client's own sessions.
@@ -50,6 +54,7 @@ impl Subtree<'_> {
         if needs_the_whole_tree(&command) {
             return Dependent::refused(Refusal::NotPermitted);
         }
+        // `grows` tells whether a command can add data, inodes or attributes.
         let builds_restored_tree = matches!(command, Command::Restore(_)) && command.grows();
         if builds_restored_tree && !self.state.is_within_twice_the_quotas(self.root) {
             return Dependent::refused(Refusal::QuotaExceeded);
@@ -62,6 +67,7 @@ impl Subtree<'_> {
         }
 
         let only_unlocks = releases_locks(&command);
+        // `above` has the names that lead to the directory. `translate` adds those from the directory to each inode.
         let mut dependencies = self.above.clone();
         for ino in inodes_of(&mut command) {
             // A file that was moved out may still be locked, and the client must be able to unlock it. So an unlock is

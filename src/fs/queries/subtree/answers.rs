@@ -14,8 +14,12 @@ use crate::{Answer, Blocked, Query, Refusal, SessionId, Space, Usage};
 use keelfs_base::limits::OBJECTS_MAX;
 
 impl Subtree<'_> {
-    /// The delegations that must end before this query is answered, as in [`State::blockers`]. `holder` is the client's
-    /// own session. A query about an inode outside waits for nothing, so the client cannot recall delegations there.
+    /// The delegations that must end before this query is answered. Another mount may have borrowed inodes for
+    /// write-behind, and an answer about these inodes would lack the changes that are still in that mount's queue.
+    ///
+    /// `holder` is the client's own session, whose delegation does not count. A query about an inode outside waits for
+    /// nothing, so the client cannot recall delegations there. Otherwise this is
+    /// [`State::blockers`](crate::State::blockers) for the same query about the translated inode.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
@@ -29,10 +33,12 @@ impl Subtree<'_> {
         self.blockers(query, holder).first().copied()
     }
 
-    /// Answer a query of the client, as the client may see the answer.
+    /// Answer a query of the client, as the client may see the answer. The *dependencies* of the result are the names
+    /// and inodes whose change outdates a cached copy of the answer. If they are `None`, the answer must not be cached.
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let mut query = query.clone();
-        // The answer depends on the names that lead to its inode, beside what it depends on for any client.
+        // The answer depends on the names that lead to its inode, beside what it depends on for any client. `above` has
+        // the names that lead to the directory, and `translate` adds those from the directory to the inode.
         let mut path_dependencies = self.above.clone();
         if let Some(ino) = query.inode_mut() {
             let translation = self.translate(ino, &mut path_dependencies);
@@ -52,8 +58,9 @@ impl Subtree<'_> {
         let answer_dependencies = self.state.dependencies(&query, &answer);
         let value = answer.map(|answer| self.shown_answer(&query, answer));
 
-        // `shown_answer` may have counted the names of a file that lie within the directory. That count changes when
-        // any directory above any of the file's names is moved, which is too much for a cache to track.
+        // For a file with several names, `shown_answer` counts those within the directory, and keeps the count in
+        // `links`. That count changes when any directory above any of the file's names is moved, which is too much for
+        // a cache to track. So such an answer is not cached, nor is one with more than `OBJECTS_MAX` dependencies.
         let has_counted_links = !self.links.borrow().is_empty();
         let dependencies = match answer_dependencies {
             Some(more) if !has_counted_links => at_most(OBJECTS_MAX, path_dependencies.into_iter().chain(more)),

@@ -1,8 +1,9 @@
 //! What a node must know about each kind of command to check it against a scoped certificate.
 //!
-//! For example, `SetQuota` names one inode, which must lie within the directory of the certificate ([`inodes_of`]). But
-//! the client must not send it for that directory itself, or it could raise its own quota ([`needs_the_whole_tree`]).
-//! The matches of both functions are exhaustive, so a new command needs a decision in each.
+//! A scoped certificate restricts its client to reading ([`only_reads`]), to one directory, or both. For example,
+//! `SetQuota` names one inode, which must lie within the directory of the certificate ([`inodes_of`]). But the client
+//! must not send it for that directory itself, or it could raise its own quota ([`needs_the_whole_tree`]). The matches
+//! of these two functions are exhaustive, so a new command needs a decision in each.
 
 use crate::interface::description::Senders;
 use crate::{Command, Ino, LockMode, Request, RestoreStep};
@@ -16,6 +17,7 @@ pub fn only_reads(request: &Request) -> bool {
 /// [`Ino::ROOT`] stands for the client's directory.
 pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
+        // A snapshot always covers the whole tree.
         Command::Snapshot(_) => true,
         // The client must not change the quota of its own directory. Nor may it have that directory deleted, by giving
         // it a deadline or by making it ephemeral.
@@ -77,7 +79,8 @@ pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::ReportPrograms { .. }
         | Command::Stage { .. }
         | Command::Barrier => false,
-        // No client may send these. The node refuses them elsewhere, whatever the certificate is.
+        // No client may send these, whatever its certificate is. `server/requests/commands.rs` refuses them, so they
+        // need no refusal here.
         Command::EndSession { .. }
         | Command::Expire { .. }
         | Command::Tick
@@ -141,7 +144,8 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::Lock { ino, .. }
         | Command::CancelLock { ino, .. }
         | Command::ReleaseOwner { ino, .. } => vec![ino],
-        // `KeepAlive` lists orphans that the session does not have open. That affects no other session's use of them.
+        // `KeepAlive` does list inodes: the orphans (inodes without a name) that its session does not have open. They
+        // need no check, because the session gives up only its own use of them. The others here name no inode.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
         Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
         Command::RegisterMount(_) | Command::ReportPrograms { .. } => Vec::new(),

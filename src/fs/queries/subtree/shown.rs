@@ -14,6 +14,9 @@ use keelfs_base::limits::PATH_BYTES_MAX;
 
 impl Subtree<'_> {
     /// An answer with the attributes that the client may see, and without the identity of another session's lock.
+    ///
+    /// The other kinds of answer pass unchanged. Where they could reveal too much, [`answers`](super::answers) has
+    /// refused the query already, or has adapted the answer, in part with the functions below.
     pub(super) fn shown_answer(&self, query: &Query, answer: Answer) -> Answer {
         match answer {
             Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
@@ -49,6 +52,7 @@ impl Subtree<'_> {
         let nlink = match attributes.kind {
             FileKind::Directory => attributes.nlink,
             _ if attributes.nlink <= 1 || self.shows_all() => attributes.nlink,
+            // A listing may show one file many times, so `links` caches the count.
             _ => *self.links.borrow_mut().entry(attributes.ino).or_insert_with(|| self.count_links(attributes.ino)),
         };
         Attributes { ino: if is_root { Ino::ROOT } else { attributes.ino }, nlink, ..attributes }
@@ -62,6 +66,8 @@ impl Subtree<'_> {
 
     /// A snapshot as the client may see it. `None` if the client may not see the directory in that snapshot.
     pub(super) fn shown_snapshot(&self, entry: SnapshotEntry) -> Option<SnapshotEntry> {
+        // `entry.directory` is the directory that the client has asked about, as it was in the snapshot. Asking for its
+        // attributes in the client's name checks that the client may see it, and adapts the attributes too.
         match self.answer(&Query::Attributes { ino: entry.directory.ino }).value {
             Ok(Answer::Attributes(directory)) => Some(SnapshotEntry { directory, ..entry }),
             _ => None,
@@ -84,6 +90,8 @@ impl Subtree<'_> {
         let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
             Some(b"") => Bytes::from_static(b"/"),
             Some(inside) => Bytes::copy_from_slice(inside),
+            // The quota is within the directory, so this is no path from outside. It is the text `<inode N>`, which
+            // stands for a path that is missing or too long.
             None => quota.path,
         };
         QuotaUse { path, ..quota }

@@ -13,6 +13,9 @@
 //!   have seen the orphan's present content before.
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
+//!
+//! Clients cache answers. So a translation also lists its *dependencies*: the [`Object`]s (names and inodes) whose
+//! change could alter the result. For `/tenants/a/f`, that is the name `f` in inode 50.
 
 use crate::state::State;
 use crate::state::derived::Branch;
@@ -73,9 +76,12 @@ impl Subtree<'_> {
     /// Replace an inode number that the client has sent by the number in the whole tree. Fails if the inode lies
     /// outside the directory. Adds the objects on which that decision depends to `dependencies`.
     pub(super) fn translate(&self, ino: &mut Ino, dependencies: &mut Vec<Object>) -> Result<(), Refusal> {
+        // The number of an inode in a snapshot combines the snapshot's number with the inode's number in the live tree.
+        // The latter is translated in the snapshot's tree, and the two are combined again.
         if let Some(number) = ino.snapshot() {
             let in_snapshot = self.in_tree(self.state.tree_of(*ino)?)?;
             *ino = in_snapshot.translated(ino.live())?.in_snapshot(number);
+            // A snapshot never changes, but it can be deleted. Every command about snapshots touches this object.
             dependencies.push(SNAPSHOTS);
             return Ok(());
         }

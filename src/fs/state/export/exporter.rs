@@ -1,4 +1,4 @@
-//! Turning a state into a sequence of bounded items.
+//! Turning a state into a sequence of bounded items, which a node writes to a Raft snapshot.
 //!
 //! Each map is cut into batches of about [`ITEM_BYTES`]. For example, a million inodes become some hundred `Inodes`
 //! items. An item is produced only when the caller asks for it, so an export needs little memory. The comment of
@@ -26,7 +26,7 @@ const LOCK_BYTES: usize = 64;
 impl State {
     /// The whole state as a sequence of bounded items, in a fixed order.
     pub fn export(&self) -> impl Iterator<Item = Item> + '_ {
-        // Boxed: each link of the chain would otherwise copy this large iterator.
+        // The iterator of `snapshot_items` is a large value. Without the box, the calls of `chain` would copy it.
         let snapshots: Box<dyn Iterator<Item = Item> + Send> = Box::new(self.snapshot_items());
         once(Item::Header(self.header()))
             .chain(self.tree_items())
@@ -42,6 +42,7 @@ impl State {
         let extents = self.extents.iter().map(|((ino, offset), extent)| (*ino, *offset, *extent));
         let xattrs = self.xattrs.iter().map(|((ino, name), value)| (*ino, name.clone(), value.clone()));
 
+        // Each closure returns the bytes of an element that vary in size. For an inode, that is a symlink's target.
         batches(inodes, |(_, inode)| inode.target_bytes())
             .map(Item::Inodes)
             .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
@@ -84,6 +85,9 @@ impl State {
             .chain(self.witnesses.as_deref().cloned().map(Item::Witnesses))
     }
 
+    /// The items for the snapshots that users take of the tree: first the settings, and then the snapshots, the newest
+    /// first. A snapshot shares most of its data with the next newer tree, which for the newest snapshot is the live
+    /// tree. So only the differences from that tree are exported, as `Older` items.
     fn snapshot_items(&self) -> impl Iterator<Item = Item> + '_ {
         let Snapshots { schedules, counters, early_deletion, .. } = &self.snapshots;
         let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));

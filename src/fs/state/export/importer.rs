@@ -1,4 +1,4 @@
-//! Building a state from the items of an export.
+//! Building a state from the items of an [export](super), which is what a node does when it loads a Raft snapshot.
 //!
 //! The header comes first, and then the items that fill the maps of the live state. The snapshots of the tree, which
 //! users take, come last, the newest first. Each begins as a clone of the next newer tree, and its `Older` items say in
@@ -63,13 +63,14 @@ impl Importer {
         }
     }
 
-    /// Begin the tree of a snapshot as a clone of the next newer tree. The following `Older` items change the clone.
+    /// Begin the tree of a snapshot as a clone of the next newer tree. `frozen` makes that clone, with only the maps
+    /// that describe files. The following `Older` items change the clone.
     fn begin_snapshot(&mut self, record: SnapshotRecord) -> Result<(), Broken> {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
             Some((_, newer)) => newer.frozen(&record),
-            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. The clone takes
-            // over indexes of the live tree, so those are computed now.
+            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. An export lacks the
+            // `derived` indexes, which follow from the maps. The clone takes some of them over, so they are needed now.
             None => {
                 self.state.derived = self.state.compute_derived();
                 self.state.frozen(&record)
@@ -91,9 +92,9 @@ impl Importer {
         self.state.applied = header.applied;
         self.state.cluster = header.cluster;
         self.state.wall = header.wall;
-        // `clock` is the leader's wall clock at the last entry, and `wall` is the time that the entry gave to changed
-        // files, which follows `clock`. Only `wall` is exported. That cannot make replicas differ, because the next
-        // entry sets `clock` anew before its command is executed.
+        // A state has two wall times of its last entry. `clock` is what the leader's clock showed. `wall` is that time,
+        // adjusted so that it rises from entry to entry. Only `wall` is exported, so it stands in for `clock`. That
+        // cannot make replicas differ, because the next entry sets `clock` anew before its command is executed.
         self.state.clock = header.wall;
         self.state.next_ino = header.next_ino;
         self.state.next_node = header.next_node;

@@ -1,7 +1,11 @@
 //! The items of an exported state, as a Raft snapshot stores them.
 //!
-//! Most kinds carry a batch of elements from one map of [`State`](crate::State), whose fields explain them. The comment
-//! of [`export`](super) gives the order of the items.
+//! A node saves its state so that it need not replay the whole log at its start. The state is too large to encode in
+//! one piece, so it is *exported* as a sequence of small *items*. Most kinds of item carry a batch of elements from one
+//! map of [`State`](crate::State), each as its key followed by its value. The comment of [`export`](super) gives the
+//! order of the items.
+//!
+//! "Since format 5" means that an item occurs only once the cluster has been upgraded to that format of stored data.
 
 use crate::state::delegations::{Delegation, Queue, Share};
 use crate::state::inode::Inode;
@@ -18,18 +22,22 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One bounded part of an exported state. The position of a variant is stored, so newer variants follow `End` here,
-/// although they precede it in an export.
+/// One bounded part of an exported state. The encoding identifies a variant by its position in this enum, so new
+/// variants must be appended. That is why some variants follow `End` here, although they precede `End` in an export.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Item {
     Header(Header),
     Inodes(Vec<(Ino, Inode)>),
+    /// Directory entries, by directory and name.
     Dentries(Vec<(Ino, Name, Dentry)>),
+    /// Extents, by file and offset in the file.
     Extents(Vec<(Ino, u64, Extent)>),
+    /// The values of extended attributes, by inode and name.
     Xattrs(Vec<(Ino, Bytes, Bytes)>),
     Sessions(Vec<(SessionId, Session)>),
+    /// The results of requests, which are kept in case a request arrives again.
     Replies(Vec<(SessionId, Sequence, Outcome)>),
-    /// Each orphan, with the number of sessions that may have it open.
+    /// Each orphan (an inode without a name), with the number of sessions that may have it open.
     Orphans(Vec<(Ino, u32)>),
     /// Which session may have which orphan open.
     Holds(Vec<(SessionId, Ino)>),
@@ -42,25 +50,34 @@ pub enum Item {
     NextToken(u64),
     /// How long sessions may be silent, in nanoseconds. Since format 7.
     Lifetimes(Vec<(SessionId, u64)>),
-    /// `Queues`, `Delegations` and `Shares` are the records of write-behind. Since format 9.
+    /// How far the write-behind queue of each session has been applied. Since format 9.
     Queues(Vec<(SessionId, Queue)>),
+    /// The sessions that have borrowed inodes for write-behind. Since format 9.
     Delegations(Vec<(SessionId, Delegation)>),
+    /// The inodes that each session has borrowed, and the directories above them. Since format 9.
     Shares(Vec<((Ino, SessionId), Share)>),
-    /// `Schedules`, `Snapshot` and `Older` are the snapshots of the tree, and their settings. Since format 10.
+    /// The numbers that concern all snapshots of the tree, such as their memory limit, and the schedules by which
+    /// snapshots are taken. Since format 10.
     Schedules(Counters, Vec<(Name, Schedule)>),
+    /// Begins one snapshot of the tree. Since format 10.
     Snapshot(SnapshotRecord),
+    /// In what the tree of the preceding `Snapshot` differs from the next newer tree. Since format 10.
     Older(Vec<Older>),
     /// The delegations that have ended without being returned. Since format 11.
     Losses(Vec<Loss>),
-    /// The values that keep the fingerprints of defragmented files unchanged. Since format 12.
+    /// Defragmentation changes a file's extents but not its content. The file's *correction* is added to the hash of
+    /// the extents, so that this hash (the fingerprint) stays as it was. Since format 12.
     Corrections(Vec<(Ino, u128)>),
-    /// `Courtesies`, `Ended`, `Incidents` and `Mounts` are the records that help mounts through outages. Since format
-    /// 13.
+    /// Whether the session of a silent mount may outlive its lifetime. Since format 13.
     Courtesies(Vec<(SessionId, Courtesy)>),
+    /// The most recently expired sessions of mounts, whose replies are still kept. Since format 13.
     Ended(Vec<(SessionId, Session)>),
+    /// The programs that outages have hit, by the entry that has reported each, and its position in that report. Since
+    /// format 13.
     Incidents(Vec<((LogIndex, u32), Incident)>),
+    /// The release and the options of each registered mount. Since format 13.
     Mounts(Vec<(SessionId, MountProfile)>),
-    /// Since format 14.
+    /// Which nodes are witnesses, and up to which log index they may free the contents of files. Since format 14.
     Witnesses(Witnesses),
     /// When scheduled snapshots were last deleted to make room. Since format 17.
     EarlyDeletion(EarlyDeletion),

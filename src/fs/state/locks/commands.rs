@@ -4,7 +4,9 @@
 //! file exclusively, and B asks for the file and waits. The reply to B is `Waiting`. The entry in which A unlocks the
 //! file also grants the lock to B.
 //!
-//! An exclusive grant gets a new fencing token, which the code also calls its `generation`.
+//! A lock belongs to an *owner*, a process or an open file, within a session; a [`Claimant`] is that pair. The type
+//! [`LockHolder`] describes a request as well as a held lock. An exclusive grant gets a new fencing token, which the
+//! code also calls its `generation`. [`locks`](super) has the other rules.
 
 use super::inode::{Claimant, InodeLocks};
 use super::table::Locks;
@@ -30,6 +32,7 @@ impl Locks {
             return Err(Refusal::TooManyLocks);
         }
 
+        // The lowest fencing token that an exclusive grant may get.
         let next_token = self.next_token;
         Ok(self.change(ino, |locks| {
             if blocked {
@@ -43,6 +46,7 @@ impl Locks {
 
     fn unlock(&mut self, ino: Ino, request: &LockHolder) -> Outcome {
         match self.get(ino) {
+            // Unlocking what is not locked succeeds, as in `fcntl(2)`.
             None => {}
             // Unlocking the middle of a range leaves two ranges, for which there may be no space.
             Some(locks) if locks.cannot_split(request) => return Err(Refusal::TooManyLocks),
@@ -63,6 +67,7 @@ impl Locks {
             self.change(ino, |locks| locks.cancel(claimant, range));
             return Ok(Reply::Done);
         }
+        // No request waits any more. If the owner holds the whole range, the request counts as granted.
         let granted = self.get(ino).and_then(|locks| locks.covered(claimant, range));
         Ok(granted.map_or(Reply::Done, |generation| Reply::Locked { generation }))
     }

@@ -1,8 +1,10 @@
-//! The detection of deadlocks (`fcntl(2)`, EDEADLK): among POSIX owners, over all inodes, when a request is about to
-//! wait.
+//! The detection of deadlocks (`fcntl(2)`, EDEADLK), when a request for a lock is about to wait.
 //!
-//! The threads of a process are one owner, as on Linux. A [`Claimant`] is an owner together with its session. The queue
-//! keeps its order, so a request waits for earlier waiters as well as for holders. For example:
+//! A lock belongs to an *owner* within a session; a [`Claimant`] is that pair. The threads of a process are one owner,
+//! as on Linux, so an owner may wait for several locks at once, also on different inodes.
+//!
+//! Each inode has a queue of waiting requests, and conflicting requests are granted in the order of that queue. So a
+//! request waits for earlier waiters as well as for holders. For example:
 //!
 //! 1. Process A holds the lock X, and process C holds the lock Y.
 //! 2. One thread of process B waits for X, and another one for Y.
@@ -15,8 +17,9 @@ use crate::{Ino, LockHolder, LockOwner};
 use std::collections::BTreeSet;
 
 impl Locks {
-    /// Whether this request, if queued, would wait for its own owner through a chain of other owners. The search
-    /// follows only POSIX owners, because `flock(2)` detects no deadlocks.
+    /// Whether this request, if queued, would wait for its own owner through a chain of other owners. `flock(2)`
+    /// detects no deadlocks, so the search follows only POSIX owners. A flock is blocked only by other flocks, so the
+    /// result for a flock is always `false`.
     pub(super) fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
         let requester = Claimant::of(request);
         let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
@@ -39,6 +42,7 @@ impl Locks {
 
     /// The owners that block any request of this owner, over all inodes: the edges of the wait-for graph.
     fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
+        // `waits` has a sorted pair (owner, inode) for each inode on which an owner waits.
         let inodes = self.waits.range((claimant, Ino(0))..).take_while(move |(waiter, _)| *waiter == claimant);
         inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(claimant))
     }

@@ -1,5 +1,9 @@
 //! The locks of all inodes, with their indexes, their hash, and the counter of fencing tokens.
 //!
+//! Replicas compare a hash of their states, which includes the locks, to detect that they differ. A fencing token, or
+//! `generation`, is a number that rises with each exclusive grant, so that other services can refuse a former holder.
+//! All inodes share one counter, so that tokens also rise when a lock file is replaced by another inode.
+//!
 //! Every change goes through [`Locks::change`]. For example, an unlock only removes a range from the locks of one
 //! inode. `change` then grants the waiting requests that are no longer blocked, and updates the indexes and the hash.
 
@@ -32,7 +36,7 @@ pub struct Locks {
     /// together with its session.
     pub(super) waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
-    /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
+    /// The lowest fencing token that the next exclusive grant, on any inode, may get. 0 before [`TOKENS_FORMAT`].
     pub(super) next_token: u64,
 }
 
@@ -41,8 +45,8 @@ impl Locks {
         self.next_token
     }
 
-    /// Later exclusive grants get at least this index as their token. The state calls this with the index of each
-    /// entry.
+    /// Let later exclusive grants get at least this index as their token. From [`TOKENS_FORMAT`] on, the state calls
+    /// this before the command of each entry, so a token is usually the index of the entry that grants the lock.
     pub fn raise_tokens(&mut self, index: LogIndex) {
         self.next_token = self.next_token.max(index.0);
     }

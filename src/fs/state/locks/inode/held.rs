@@ -1,10 +1,14 @@
 //! The locks of one inode, and the changes of its held ranges.
 //!
+//! A lock belongs to an *owner*, a process or an open file, within a session; a [`Claimant`] is that pair. A *waiter*
+//! is a queued request. The type [`LockHolder`] describes a request as well as a held lock. Ranges include their end.
+//!
 //! A new lock replaces what its owner holds in that range, and merges with the owner's adjacent ranges of the same
 //! mode. For example, an owner holds bytes 0 to 99 shared, and locks 40 to 49 exclusively. It then holds three ranges.
 //! If it locks 40 to 49 shared again, it holds one.
 //!
-//! Ranges include their end. The `generation` of a lock is its fencing token.
+//! The `generation` of a lock is its fencing token: a number that rises with each exclusive grant, so that other
+//! services can refuse a former holder.
 
 use super::relations::{Claimant, conflicts, hull, order, overlap, overlap_or_adjacent, remainder, same_owner};
 use crate::{LockHolder, LockMode, LockOwner, LockRange, SessionId};
@@ -31,7 +35,7 @@ pub struct HeldLock {
 /// L3  Held locks of different owners do not conflict.
 /// L4  Every waiter is blocked by a held lock or by an earlier waiter.
 /// L5  No held lock has a generation above that of the inode.
-/// L6  The number of held locks and the weight of all waiters together are at most [`LOCKS_PER_INODE_MAX`].
+/// L6  The held locks, and [`WAITER_WEIGHT`] for each waiter, add up to at most [`LOCKS_PER_INODE_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InodeLocks {
     pub(super) held: Vec<HeldLock>,
@@ -60,8 +64,10 @@ impl InodeLocks {
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
-    /// mode. Returns the fencing token of the grant. An exclusive grant gets a new token, which is at least
-    /// `next_token`. A shared grant gets the token of the inode's last exclusive grant.
+    /// mode. Returns the fencing token of the grant, which the whole merged range gets.
+    ///
+    /// A shared grant gets the token of the inode's last exclusive grant. An exclusive grant gets a higher token. All
+    /// inodes share one sequence of tokens, so that token is also at least `next_token`, the next one of the sequence.
     pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
             self.generation = self.generation.saturating_add(1).max(next_token);
@@ -102,7 +108,8 @@ impl InodeLocks {
         self.waiting.retain(|waiter| waiter.session != session);
     }
 
-    /// The highest generation of the owner's locks in a range. `None` unless these locks cover the whole range.
+    /// If the owner's locks together cover the whole range, the highest of their fencing tokens. Otherwise `None`. For
+    /// example, locks on 0 to 9 and on 10 to 19 cover 5 to 15, whatever their modes are.
     pub fn covered(&self, claimant: Claimant, range: LockRange) -> Option<u64> {
         let own = self.held.iter().filter(|held| Claimant::of(&held.lock) == claimant);
         let mut first_uncovered = range.start;

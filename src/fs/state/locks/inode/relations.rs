@@ -5,7 +5,9 @@
 
 use crate::{LockHolder, LockMode, LockOwner, LockRange, SessionId};
 
-/// An owner within a session. Two owners of the same session conflict like owners of different sessions.
+/// The full identity of a lock's owner. A [`LockOwner`] is the kernel's number for a process or an open file, and two
+/// machines may use the same number, so the session is part of the identity. "Owner" in this file means this pair. Two
+/// owners of the same session conflict like owners of different sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claimant {
     pub session: SessionId,
@@ -58,7 +60,7 @@ pub(super) fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRan
     [before.map(|end| LockRange { start: range.start, end }), after.map(|start| LockRange { start, end: range.end })]
 }
 
-/// The key by which held locks are sorted (L2).
+/// The key by which the held locks of an inode are sorted.
 pub(super) fn order(lock: &LockHolder) -> (u64, Claimant) {
     (lock.range.start, Claimant::of(lock))
 }
