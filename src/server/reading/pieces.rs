@@ -1,7 +1,11 @@
 //! Reads the bytes of a file from the log.
 //!
-//! For example, the state says that a range consists of 8 KiB of the body of entry 41, and a hole. The node reads these
-//! *pieces* from its log. If its disk has lost a piece, it fetches the piece from another node.
+//! The state describes a range of a file as a list of *pieces*. A piece is either a part of the *body*, the data, of a
+//! log entry, or a hole, which reads as zeros. For example, a range consists of 8 KiB of the body of entry 41, and a
+//! hole. The node reads the bodies from its log. If its disk has lost a piece, it fetches the piece from another node.
+//!
+//! After many small writes, a range can have thousands of pieces. So consecutive pieces form a *batch*, which another
+//! thread reads in one call, and several batches are read in parallel.
 
 use super::reader::Reader;
 use bytes::{Bytes, BytesMut};
@@ -26,6 +30,7 @@ impl Reader {
             [] => Ok(Bytes::new()),
             [piece] => self.read_piece(*piece, deadline).await,
             _ => {
+                // Spread the pieces evenly over the parallel batches: 80 pieces make 8 batches of 10.
                 let batch_length = pieces.len().div_ceil(BATCHES_AT_ONCE).min(BATCH_PIECES_MAX);
                 let reads: Vec<_> = pieces.chunks(batch_length).map(|batch| self.read_batch(batch, deadline)).collect();
                 let parts: Vec<Bytes> = stream::iter(reads).buffered(BATCHES_AT_ONCE).try_collect().await?;
@@ -69,13 +74,14 @@ impl Reader {
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
-    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the local body.
-    /// `damage` is the error of the local read.
+    /// Fetch a part that this disk has lost, and start the repair of the local body. The other nodes are asked in turn,
+    /// until one sends the part. `damage` is the error of the local read.
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {
             let to = Destination { address, node: Some(node), lane: ConnectionKind::Bulk };
             let deadline = deadline.min(Instant::now() + FETCH_TIME);
+            // `self.leader` only provides its connections here, which can reach any node.
             match self.leader.links.ask(to, FetchBody { part }, Bytes::new(), deadline).await {
                 Ok(((), bytes)) if bytes.len() == part.length as usize => {
                     tracing::debug!("read entry {} from node {node}, because here {damage}", part.index.0);

@@ -8,9 +8,9 @@
 //! A mount that holds a delegation may have changes that no node knows yet. If a query needs what is delegated, the
 //! delegation is a *blocker*. The node *recalls* it, which makes the mount send its changes, and runs the query again.
 //!
-//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. A witness lacks
-//! most bodies. And each change waits for all nodes with a lease, so a witness with a lease would make every change
-//! wait for the slowest machine.
+//! A *witness* is a node that votes, but frees the contents of files. It answers only queries that may be stale, and
+//! otherwise makes its clients try the next node. It cannot serve reads of files, because it lacks most bodies. And it
+//! gets no lease: each change waits for all nodes with a lease, and so would wait for the slowest machine.
 
 use crate::delegations::Delegations;
 use crate::gate::ReadGate;
@@ -108,9 +108,10 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // A node with a lease holds a result back until it has applied the entries that touch the result's
-                // dependencies. The list of blockers never reaches the client, and need not be fresh: after the recall,
-                // the loop below begins again. So it gets no dependencies, and the recall begins at once.
+                // The result is now the list of blockers. A node with a lease holds a result back until it has applied
+                // the entries that touch the result's dependencies. But this list never reaches the client, and need
+                // not be fresh, because the loop below begins again after the recall. So the list gets an empty set of
+                // dependencies, and the recall begins at once. (`None`, unknown, would cost a read index first.)
                 return (Err(delegations), Some(Vec::new()));
             }
             let (value, dependencies) = evaluate(state);

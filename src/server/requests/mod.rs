@@ -67,8 +67,8 @@ impl Server {
         Ok(request)
     }
 
-    /// The most bytes that the response to this message may have; 0 if it is always small. (See
-    /// [`Handler`](keelfs_net::Handler).)
+    /// The most bytes that the response to this message may have; 0 if it is always small. The network layer starts on
+    /// a response only when it has memory for so many bytes ([`Handler`](keelfs_net::Handler)).
     pub fn answer_bytes(&self, message: &Message) -> usize {
         Request::from_message(message).map_or(0, |request| request.response_bytes())
     }
@@ -89,6 +89,7 @@ impl Server {
         // A request may come in a wrapper that adds the client's time, or the holder. Take these wrappers off.
         let (request, client_time) = request.without_time();
         let (request, holder) = request.without_holder();
+        // Measure the duration until this guard is dropped. `position` is the number of the request's type.
         let _timed = self.inner.requests.begin(request.position());
         let ServerParts { replica, reader, .. } = &*self.inner;
         let response = match request {
@@ -110,7 +111,8 @@ impl Server {
             Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
             Request::RenewLease(renew) => self.renew_lease(renew).await,
             Request::NameSession(name) => self.name_session(name),
-            // This client may read the whole tree. For a scoped certificate, `keep_view` is called with another path.
+            // The path is the part of the tree that the client may read. Clients with a scoped certificate do not get
+            // here: `scoped` calls `keep_view` itself, with their directory.
             Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::EndView(end) => self.end_view(end),

@@ -1,4 +1,8 @@
 //! The [`Server`], and what all its handlers share.
+//!
+//! A node answers many requests at once, each with a clone of one [`Server`]. A *handler* is the method that answers
+//! one type of request, and the [parent module](super) chooses it. Commands go on to the leader. Queries and reads are
+//! answered from this node's replica.
 
 use crate::leader::LeaderClient;
 use crate::open_files::OpenFilesPoll;
@@ -10,7 +14,8 @@ use keelfs_raft::Replica;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-/// Answers the requests of the client protocol: the messages of kinds from `KIND_FIRST` on. Cloning is cheap.
+/// Answers the requests of clients, and those that nodes make for their clients. Messages of a kind below
+/// [`KIND_FIRST`] belong to Raft, and do not come here. Cloning is cheap.
 #[derive(Clone)]
 pub struct Server {
     pub(crate) inner: Arc<ServerParts>,
@@ -19,7 +24,9 @@ pub struct Server {
 /// What the clones of a [`Server`] share.
 pub(crate) struct ServerParts {
     pub(crate) replica: Replica,
+    /// Passes requests on to the leader, which may be this node.
     pub(super) leader: Arc<LeaderClient<Replica>>,
+    /// Answers queries and reads of files.
     pub(crate) reader: Reader,
     /// The identity of this node.
     pub(crate) own: Identity,
@@ -33,6 +40,7 @@ pub(crate) struct ServerParts {
     /// Locked during a `CheckState`, so that only one check runs at a time. A check cannot be stopped, and occupies one
     /// of the threads that read the log.
     pub(super) checking: Arc<tokio::sync::Mutex<()>>,
+    /// Collects the reports of this node's mounts when a user asks which files are open.
     pub(super) open_files_poll: OpenFilesPoll,
 }
 

@@ -1,7 +1,13 @@
-//! Queries and reads of files, and the leases and views under which clients make them.
+//! The handlers for queries and reads of files. The [`Reader`](crate::reading::Reader) computes the answers. The
+//! handlers limit its time, and put its result into the response. A client can read in three ways:
 //!
-//! The [`Reader`](crate::reading::Reader) computes the answers. The handlers here limit its time, and put its result
-//! into the response.
+//! * From the current state, with the [`Freshness`] that the client chooses: `RunQuery` and `ReadFile`.
+//! * Under a *lease*, the right to cache answers: `LeasedQuery` and `LeasedRead`. The response also has the answer's
+//!   *dependencies*, the inodes and names whose change would outdate the answer.
+//! * From a *view*, the state at the log index `at`, which the node keeps for a client such as a backup.
+//!
+//! A node that lags, or has lost the leader, fails a read of the current state early, so that the client tries another
+//! node (`shorten_if_lagging`, `unless_leaderless`). The [parent module](super) explains `holder` and `wait_ms`.
 
 use super::parts::{Server, respond};
 use super::waiting::within;
@@ -61,7 +67,9 @@ impl Server {
         self.respond_with_bytes::<ReadView, _>(read.await)
     }
 
-    /// As [`respond`], for a read of a file. The bytes become the body of the response, and count as traffic.
+    /// As [`respond`], for a read of a file. The bytes become the body of the response, and count as traffic. `H` is
+    /// the rest of the result, with the file's version and size. In `read`, the inner error is a refusal by the state
+    /// machine, and the outer error means that this node got no result.
     fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
         &self,
         read: Tried<(H, Bytes)>,
@@ -84,15 +92,19 @@ impl Server {
 
     pub(super) fn end_view(&self, EndView { at }: EndView) -> Response {
         self.inner.replica.views().end(at);
+        // The client ignores the index. It is there because this response has the same type as that to `KeepView`.
         respond::<EndView>(Ok(Some(at)))
     }
 
+    /// On the leader: a log index that covers all completed changes, after a majority has confirmed that this node
+    /// still leads. Another node asks for this index before it answers with [`Freshness::Confirmed`].
     pub(super) async fn confirm_index(&self, ConfirmIndex { wait_ms }: ConfirmIndex) -> Response {
         respond::<ConfirmIndex>(within(deadline(wait_ms), self.inner.replica.confirmed_index()).await)
     }
 
-    /// Begin or renew the lease of a client. The client has dropped from its cache what the entries up to `dropped`
-    /// touch. The response says what it must drop next.
+    /// Begin or renew the lease that has the number `client`. The client has dropped from its cache what the entries up
+    /// to the index `dropped` touch, and the response says what it must drop next. If `dropped` is `None`, the client
+    /// gives the lease back instead.
     pub(super) async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> Response {
         if self.inner.replica.is_witness() {
             return respond::<RenewLease>(Err(Unavailable::Witness.into()));

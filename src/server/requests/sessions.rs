@@ -1,4 +1,11 @@
-//! Requests about what sessions hold: orphans, which are deleted files that may still be in use, and open files.
+//! Requests about the files that mounts have open.
+//!
+//! `open` writes no log entry, so the cluster does not know who has a file open. The mounts are asked in two cases:
+//!
+//! * A deleted file, an *orphan*, must stay while it is open. So the session of each mount *holds* the orphan until the
+//!   mount reports it as unused. Each mount regularly asks its node for the orphans that its session holds.
+//! * A user wants to see the open files. The node then runs a [*poll*](crate::open_files): for two seconds, it asks its
+//!   mounts for reports, and collects them.
 
 use super::parts::{Server, respond};
 use super::waiting::{UNKNOWN_DEPENDENCIES, no_blockers};
@@ -51,6 +58,8 @@ impl Server {
     /// The labels of the mounts that may still use files which were deleted in the part of the tree that `place`
     /// selects.
     pub(super) async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
+        // The search may take long, so `compute` moves the node's other tasks to another thread. No client caches the
+        // result, so the objects on which it depends need not be known. The search waits for no write-behind queue.
         let find_users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), UNKNOWN_DEPENDENCIES);
         let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, find_users);
         respond::<GetUsersOfDeleted>(users.boxed().await)

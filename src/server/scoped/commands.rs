@@ -1,7 +1,12 @@
-//! The changes of a scoped client.
+//! The changes of a [*scoped client*](super), whose certificate restricts it to one directory, to reading, or both.
 //!
-//! A command must belong to a session of the client's certificate, and stay within the client's directory. It is then
-//! translated for the whole tree, and goes to the ordinary server. The attributes in its reply are translated back.
+//! Such a client sees its directory as the whole tree. If the directory is `/app`, with the inode 9, then a command
+//! that creates a file in the root must create the file in inode 9. So a command is checked, and translated: it must
+//! belong to a session of the client's certificate, and stay within the directory. The translated command goes to the
+//! ordinary server, and the attributes in its reply are translated back.
+//!
+//! A deleted file that is still open, an *orphan*, has no path to check. So the node *remembers* which files the client
+//! has used, and allows only those files [as orphans](super::orphans).
 
 use super::client::{NO_SESSION, ScopedClient};
 use super::orphans::no_orphans;
@@ -28,6 +33,7 @@ impl ScopedClient<'_> {
         if self.scope.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
+        // A request without a session, such as `OpenSession`, has no owner to check.
         if request.session != NO_SESSION {
             let is_own_session = self.owns_once_applied(request.session, until).await?;
             if !is_own_session {
@@ -36,6 +42,7 @@ impl ScopedClient<'_> {
         }
 
         let command = match request.command {
+            // The new label names the certificate, and so records who owns the session.
             Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
             command => match self.restrict_command(&command, until).await? {
                 Ok(command) => command,
@@ -65,10 +72,11 @@ impl ScopedClient<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
-                // The client may create a file in its queue and delete it, before any query has shown the file to this
-                // node. To allow that orphan, each created file is remembered as used now. Its version is not known
-                // yet, so it is recorded as 0. That suffices if the file is deleted within the client's directory,
-                // because the version then does not matter. If the file is moved out first, the orphan is refused.
+                // The client may create a file in its queue, delete the file, and keep it open, without any query
+                // about the file. To allow that orphan, the inode that a change has `made` is remembered as used now.
+                // The file's version is not known yet, and is recorded as 0. That suffices for a file that is deleted
+                // within the client's directory. For a file that is moved out first, the client must have seen the
+                // last version, so that orphan is refused.
                 QueuedStep::Changes(changes) => {
                     for ino in changes.iter().filter_map(|change| change.made) {
                         self.scoped.used.insert((self.certificate, ino), LogIndex(0));
@@ -77,6 +85,7 @@ impl ScopedClient<'_> {
                 QueuedStep::Return => {}
             }
         }
+        // The entries come from the client itself, and not from another node.
         let is_forwarded = false;
         server.flush(flush, body, is_forwarded).await
     }
@@ -93,10 +102,14 @@ impl ScopedClient<'_> {
 
     /// Check that a command stays within the client's directory, and translate it for the whole tree.
     async fn restrict_command(&self, command: &Command, until: Instant) -> Tried<Command> {
+        // `admit` checks and translates the command. That may take long, and so runs in `compute`. `into_parts` gives
+        // the pair that `with_state` expects: the result, and the inodes and names on which the result depends.
         let may_use_orphan = |ino, version| self.has_used(ino, version);
         let check_and_translate =
             |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
-        // The renewal of a session works even without the client's directory, and so need not wait for its creation.
+        // If the client's directory is missing, its creation may still be in the queue of a mount with write-behind.
+        // `blockers` then names the delegations that must end first. The renewal of a session works even without the
+        // directory, and so need not wait.
         let needs_root = !matches!(command, Command::KeepAlive { .. });
         let blockers = |state: &State| {
             let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
@@ -105,8 +118,9 @@ impl ScopedClient<'_> {
         self.scoped.server.with_state(Freshness::Linearizable, until, blockers, check_and_translate).await
     }
 
-    /// Remember the file of a reply, and return its attributes as the client may see them. For example, only the links
-    /// within the client's directory count. If this node's state lacks that directory, the attributes stay as they are.
+    /// Remember the file of a reply, and return its attributes as the client may see them: the client's directory has
+    /// the number of the root, and only the links within that directory count. If this node's state lacks the
+    /// directory, neither can be computed. The command has succeeded already, so the attributes are returned unchanged.
     async fn show_to_client(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
         let replica = &self.scoped.server.inner.replica;

@@ -1,12 +1,17 @@
-//! Which deleted files a scoped client may still use.
+//! Which deleted files a [*scoped client*](super), whose certificate restricts it to one directory, may still use.
 //!
-//! An orphan, a deleted file that is still open, has no path by which a check could tell that it lies within the
-//! client's directory. So the node remembers which files a certificate has used, and allows only these as orphans.
-//! Cost: other nodes do not know this, so the mount loses such a file when it moves to another node.
+//! The node checks by a file's path that the file lies within the client's directory. But an *orphan*, a deleted file
+//! that is still open, has no path. So the node remembers which files a certificate has used, and allows only those
+//! files as orphans. Cost: other nodes lack this record, so a mount loses its orphans when it moves to another node.
 //!
-//! A used file may be moved out of the directory, get secret content, and then be deleted. So the node also remembers
-//! which version the certificate has seen. Unless an orphan's last name is known to have been within the directory, the
-//! certificate must have seen the orphan's present version.
+//! An earlier use alone does not always suffice:
+//!
+//! 1. A client that is scoped to `/app` opens `/app/a`, and sees version 41.
+//! 2. Somebody moves the file to `/private`, writes a secret to it (version 50), and deletes it.
+//! 3. The client reads the orphan, and must not get the secret.
+//!
+//! So the node also remembers the version that the certificate has seen. Unless an orphan's last name is known to have
+//! been within the directory, the certificate must have seen the orphan's present version.
 
 use super::client::ScopedClient;
 use keelfs_fs::{Attributes, Ino, LogIndex};
@@ -28,8 +33,9 @@ impl ScopedClient<'_> {
         let seen = if *nlink == 0 { DELETED } else { *version };
 
         // Replies may come in another order than the changes were made, so an older version must not replace a later
-        // one. The exception is a recorded `DELETED`, which holds only for a file without a name: if these attributes
-        // show a name, the file may be moved out and changed by others, so their real version replaces `DELETED`.
+        // one. The exception is a recorded `DELETED`, which holds only while the file has no name. A file that was
+        // created without a name can get one later, and others may then move it out and change it. So if these
+        // attributes show a name, their real version replaces `DELETED`.
         let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
         if !knows_later_version {
             self.scoped.used.insert(key, seen);

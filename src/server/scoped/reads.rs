@@ -1,4 +1,12 @@
-//! Queries, reads and watches of a scoped client, which sees its directory as the whole tree.
+//! Queries, reads and watches of a [*scoped client*](super), whose certificate restricts it to one directory.
+//!
+//! The client sees that directory as the whole tree: with the scope `/app`, a lookup of `config` in the root finds
+//! `/app/config`. `State::subtree` gives the state in that form. A deleted file that is still open, an *orphan*, has no
+//! path, and belongs to the subtree only if the node [remembers](super::orphans) that the client has used the file.
+//!
+//! A mount with write-behind holds a *delegation* of some inodes, and may have changed them without telling any node. A
+//! query that needs such an inode waits until the delegation, its *blocker*, has ended. The client's own delegation,
+//! that of the session `self.holder`, does not block the client.
 
 use super::client::{NO_SESSION, ScopedClient};
 use crate::requests::respond;
@@ -13,6 +21,8 @@ impl ScopedClient<'_> {
     /// Answer a query as if the client's directory were the whole tree.
     pub(super) async fn query(&self, query: &Query, freshness: Freshness, until: Instant) -> Tried<Answer> {
         let may_use_orphan = |ino, version| self.has_used(ino, version);
+        // `evaluate` returns the answer, and the inodes and names on which the answer depends (`None`: unknown). The
+        // checks of a subtree may take long, so `compute` moves the node's other tasks to another thread meanwhile.
         let evaluate = |state: &Arc<State>| match state.subtree(&self.scope.path, &may_use_orphan) {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
@@ -66,6 +76,7 @@ impl ScopedClient<'_> {
             Err(error) => return refused(Err(error)),
         }
 
+        // The file lies within the directory, so the ordinary server may read it.
         let request = Request::from(read).with_holder(self.holder);
         let (response, body) = self.pass_on(request, Bytes::new()).await;
 

@@ -1,9 +1,13 @@
-//! What a client that is scoped to a directory may learn about the nodes.
+//! What a client may learn about the nodes if its certificate is [scoped](super) to a directory.
+//!
+//! Like any client, such a client asks for the status of a node, and for the list of members. But the full responses
+//! also tell about the rest of the cluster. For example, `holds` is an index in a node's log, and so counts the changes
+//! in the whole tree. The responses keep their types, and the fields that the client does not need are zero or empty.
 
 use keelfs_protocol::*;
 
-/// The part of a node's status that a client needs. The fields that say how much the node stores, and where, are zero
-/// or empty.
+/// The part of a node's status that a client needs: which node this is, who leads, and whether there is free space.
+/// The fields about the node's process, its mounts, its cs733 gateway and its stored data are zero or empty.
 pub(super) fn redacted_status(status: NodeStatus) -> NodeStatus {
     let NodeStatus { cluster, node, address, version, replica, .. } = status;
     let ReplicaStatus { role, term, leader, free_bytes, storage_full, .. } = replica;

@@ -1,7 +1,9 @@
-//! Which sessions a scoped client may use.
+//! Which sessions a [*scoped client*](super), whose certificate restricts it to a directory or to reading, may use.
 //!
-//! A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
-//! so all nodes know the owner.
+//! A request names its session only by a number. Without a check, a scoped client could name the session of another
+//! client, and close it. So a session belongs to the certificate that has opened it. Each session has a *label*, a
+//! description for users, to which the node appends the id of the certificate: `web` becomes
+//! `web, key 00000000000004d2`. Labels are part of the replicated state, so all nodes know the owner.
 
 use super::client::ScopedClient;
 use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
@@ -18,6 +20,7 @@ impl ScopedClient<'_> {
     /// The label for a new session: the client's label, shortened if necessary, and the suffix.
     pub(super) fn label(&self, label: &str) -> String {
         let suffix = self.label_suffix();
+        // The suffix always has 22 bytes, far less than the limit.
         let end = label.floor_char_boundary(SESSION_LABEL_BYTES_MAX - suffix.len());
         label[..end].to_owned() + &suffix
     }
@@ -28,7 +31,8 @@ impl ScopedClient<'_> {
         state.session_label(session).is_some_and(|label| label.ends_with(&self.label_suffix()))
     }
 
-    /// As [`Self::owns`], but first waits until this node has applied the entry that opened the session.
+    /// As [`Self::owns`], but first waits until this node has applied the entry that opened the session. A follower may
+    /// lag behind the leader's reply to `OpenSession`, and would then refuse the client's own new session.
     pub(super) async fn owns_once_applied(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
         // The number of a session is the index of that entry.
         let is_applied = self.scoped.server.inner.replica.wait_applied(LogIndex(session.0), until).await;
