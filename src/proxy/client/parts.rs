@@ -1,4 +1,8 @@
 //! The [`Client`]: how it is made, and what it knows about itself and the nodes.
+//!
+//! A client sends its requests to one node at a time, the *node in use*, and moves to another node if that one fails,
+//! falls silent or lags. A *call* is one request with all its tries. The [parent module](super) explains calls. A
+//! client inside the process of a node always uses that node, and needs no connection to it.
 
 use super::nodes::Nodes;
 use keelfs_fs as fs;
@@ -18,17 +22,20 @@ use tokio::sync::{Notify, watch};
 pub struct Client {
     pub(super) inner: Arc<ClientParts>,
     /// With write-behind, the cluster delegates inodes to a session, their *holder*. A read of such an inode makes the
-    /// holder give it back, unless the read names the holder's own session. This is that session, once this client has
-    /// asked for a delegation; until then it is 0.
+    /// holder give the inode back, unless the read says that it comes from the holder. So this client's reads carry the
+    /// number of the session in which it has last asked for a delegation. 0: it has never asked.
     pub(crate) holder_session: Arc<AtomicU64>,
 }
 
-/// What the clones of a [`Client`] share, even across sessions.
+/// What the clones of a [`Client`] share. [`Client::for_session`] shares this too, but not `holder_session`.
 pub(super) struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     pub(super) local_node: Option<Arc<dyn LocalNode>>,
+    /// The known addresses of the nodes, and which node is in use.
     pub(super) nodes: Mutex<Nodes>,
+    /// The open connections, and the identity that this client presents on them.
     pub(super) links: Links,
+    /// Turns the host names of members into addresses.
     pub(super) resolver: Resolver,
     /// Notified when a call has left its node for the next one, so that `liveness` checks the next node at once.
     pub(super) node_changed: Arc<Notify>,
@@ -65,6 +72,7 @@ impl Client {
         if addresses.is_empty() {
             return Err(NoAddress);
         }
+        // Only a node has an id, and a `start` that describes its data directory.
         Ok(Client::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
     }
 

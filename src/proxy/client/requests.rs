@@ -1,8 +1,12 @@
-//! The requests that a client sends for its proxy.
+//! A method of [`Client`] for each request that the proxy sends to the nodes.
 //!
-//! Most methods make a *call*, which repeats tries until its deadline, and each method chooses how ([`Retry`]). The
-//! methods at the end make a single try at one node, because a lease is with one node, or because their caller can do
-//! without the response.
+//! A *try* sends a request once, to one node. Most methods make a [*call*](super), which repeats tries until its
+//! deadline, and each method chooses how ([`Retry`]). The methods at the end make a single try, because a lease is with
+//! one node, or because their caller can do without the response.
+//!
+//! Each try tells the node how many milliseconds the client will wait, `wait_ms`. So a call takes a function that
+//! builds the request from that number. The first argument of `Client::call` can name the only node that may be tried;
+//! `None` allows any node.
 
 use super::parts::Client;
 use super::{Answered, Retry, Route};
@@ -33,6 +37,8 @@ impl Client {
         };
         let Answered { response, uncertain, .. } =
             self.call(None, Retry::Normal, build_request, body, deadline).await?;
+        // `uncertain`: an earlier try may have been executed, so a refusal does not prove that nothing was changed.
+        // Both this client and the node can report such a try.
         Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
     }
 
@@ -147,6 +153,7 @@ impl Client {
     ) -> Result<Renewal, TryError> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
         let deadline = Instant::now() + LEASED_REQUEST_TIME;
+        // The protocol calls the number of a lease `client`.
         let request = RenewLease { client: lease, dropped };
         let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
         Ok(renewal)
@@ -170,7 +177,8 @@ fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
     freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
-/// For a request that changes nothing: turn `Unknown` into `NoMajority`. It does not matter whether a try was executed.
+/// A call fails with `Unknown` if a try may have been executed, and with `NoMajority` if nothing was changed. For a
+/// request that changes nothing, the latter is always true, so this turns `Unknown` into `NoMajority`.
 pub(super) fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }

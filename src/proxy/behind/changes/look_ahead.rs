@@ -1,4 +1,9 @@
 //! Predicts the inodes that a program will change next, so that one grant can bring them all.
+//!
+//! With [write-behind](super), a client can queue a change only after a log entry, the *grant*, has delegated the
+//! inodes to the client. A program that walks through a tree, such as `rm -r`, would wait for a new grant in each
+//! directory. So [`walk`](crate::behind::walk) makes a [`Forecast`] of the directories that the program will reach, and
+//! this file lists those directories to find their inodes. A wrong prediction costs only time.
 
 use crate::ask;
 use crate::behind::calls::WriteBehindClient;
@@ -18,11 +23,13 @@ impl WriteBehindClient {
     /// next, and put their inodes into `Holder::predicted`, so that the next grant includes them. The program later
     /// finds these listings in the cache. This stops at a directory that other clients use.
     pub(super) async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
-        // The program will change the directories that it has entered, and everything in the trees ahead of it.
+        // The program will change the directories that it has entered and not yet left, as `rm -r` removes each of them
+        // at the end. It will also change everything below the directories `trees_ahead`, which it has yet to enter.
         let Forecast { entered, trees: mut trees_ahead, inodes_max } = forecast;
         let mut predicted = entered;
         for _ in 0..LISTINGS_AHEAD_MAX {
             let Some(directory) = trees_ahead.pop() else { break };
+            // Only the first page of the listing is fetched: 0 is the position of its start.
             let listing = prefetch(ask::read_directory(directory, 0, ask::PAGE_ENTRIES).query).await;
             let Some(Answer::Directory { entries, .. }) = listing else { break };
 
@@ -36,7 +43,7 @@ impl WriteBehindClient {
             }
 
             let holder = self.holder.lock();
-            // The policy pauses the inodes that another client has needed recently.
+            // An inode is *paused* if another client has needed it recently: no grant asks for it for a while.
             let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
             inodes.retain(|ino| !holder.holds(*ino));
             if is_shared || predicted.len() + inodes.len() > inodes_max {

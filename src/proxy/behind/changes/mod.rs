@@ -51,14 +51,20 @@ impl WriteBehindClient {
         let command = call.command;
         check_body(command, call.body)?;
         if matches!(command, Command::Closed { .. }) {
-            // This command tells watchers that files were closed, and the watchers must get the files' queued changes
-            // first. Only `queue_close` queues this command. Here it is synchronous.
+            // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes.
+            // `queue_close` ensures that by queueing the command behind them. A `Closed` that comes here instead is
+            // synchronous, and waits until they are confirmed.
             self.wait_all_confirmed(deadline).await?;
             return Ok(None);
         }
-        // Lock commands must take effect in order. If the caller of an earlier unlock has stopped waiting, that unlock
-        // may still be on its way, and could release the lock that this command takes. So wait until the session's next
-        // request makes the cluster refuse all such abandoned commands.
+        // Lock commands must take effect in order. But a caller may *give up* a command, by no longer waiting for it:
+        //
+        // 1. An unlock with the sequence number 12 times out, but is still on its way.
+        // 2. This command takes the lock again.
+        // 3. The unlock arrives, and releases the new lock.
+        //
+        // Each request names the session's lowest number that still awaits a reply, and the cluster refuses commands
+        // below that number. So wait until that number is above all commands that were given up.
         if is_about_locks(command) {
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
@@ -70,9 +76,10 @@ impl WriteBehindClient {
         let shadow_command = without_waiting(command);
         let shadow_call = CommandCall { command: &shadow_command, ..call };
 
-        // A program whose queued changes were lost must make no further changes, but must still be able to unlock.
-        // `lost_at_check` is the client's count of lost changes at the last check. If the count rises, the check is
-        // repeated. Lock commands do not use the variable.
+        // If a session ends before its queue is sent, the queued changes are *lost*. A program that has lost changes
+        // must make no further ones, so `check_caller` fails for it. Lock commands are exempt, because the program must
+        // still be able to unlock. `lost_at_check` is the client's count of lost changes at the last check, and is
+        // unused for lock commands. If the count rises, the check is repeated.
         let must_check_caller = !is_about_locks(command);
         let mut lost_at_check = if must_check_caller { self.check_caller().await? } else { 0 };
 

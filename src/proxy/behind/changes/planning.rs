@@ -1,7 +1,13 @@
-//! Chooses the next step for a command, under the lock of the [`Holder`].
+//! Chooses the next step for a command under [write-behind](super): queue it, prepare for that, or send it directly.
 //!
-//! If the shadow has all inodes that the command uses, the command is queued. Otherwise the client prepares a grant: it
-//! asks the policy, looks up the unknown names, looks ahead, and then has the sender ask for the inodes.
+//! The client has copies of the inodes that the cluster has *delegated* to it, the *shadow*. If the shadow has all
+//! inodes that a command uses, the command runs there, and is queued. Otherwise the client needs a *grant* of the other
+//! inodes. It asks its *policy* whether a grant is worthwhile, looks up the unknown names, and looks ahead for inodes
+//! that later commands will need. Then the *sender*, the task that sends the queue, asks for the grant.
+//!
+//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [`Reason`] is for
+//! the policy and the statistics, and `Reason::Command` just means that the command cannot be queued. All choices are
+//! made under the lock of the [`Holder`], which has the shadow, the queue and the policy.
 
 use super::steps::{CommandCall, NextStep, Preparation};
 use crate::behind::calls::WriteBehindClient;
@@ -33,6 +39,7 @@ impl WriteBehindClient {
                 return None;
             }
             shadow = &delegation.shadow;
+            // A caller may demand a certain session, but the queue is sent only in the session of the delegation.
             if call.within.is_some_and(|session| session != shadow.session()) {
                 return Some(NextStep::Synchronous(Reason::Command));
             }
@@ -46,6 +53,7 @@ impl WriteBehindClient {
             _ if command.changed_content().is_some_and(is_mapped) => {
                 return Some(NextStep::Synchronous(Reason::Mapped));
             }
+            // The shadow has all that the command needs. `file` is the file that may get a new version.
             Plan::Ready { file } => {
                 // These three records serve only to predict which grants will save time.
                 let now = Instant::now();

@@ -1,4 +1,9 @@
-//! Executes a command on the shadow, and queues it. Both happen under one lock, so both have the same order.
+//! Completes a command in memory, without waiting for the cluster.
+//!
+//! With [write-behind](super), the cluster *delegates* inodes to a client, which keeps copies of these *borrowed*
+//! inodes in its *shadow*. A command runs on the shadow, which gives the reply. The command then goes into the queue,
+//! which a task, the *sender*, sends to the cluster later. Both steps happen under the lock of the [`Holder`], so the
+//! cluster executes the commands in the same order as the shadow.
 
 use super::steps::CommandCall;
 use crate::behind::calls::WriteBehindClient;
@@ -28,7 +33,9 @@ impl WriteBehindClient {
             Err(refusal) => return Some(Err(refusal)),
         };
 
-        // Outdate the cached answers of the cluster, and the earlier answers of the shadow.
+        // The answers of nodes lack this change until the cluster has confirmed it. So for that time, the cache gives
+        // no answers about the inodes and names that the command touches. The front end, such as a mount's kernel,
+        // must also drop what the shadow has answered earlier about the `used` inodes.
         let touched = Touch::of(command);
         if !touched.is_empty()
             && let Some(cache) = self.shared.cache.get()
@@ -41,11 +48,12 @@ impl WriteBehindClient {
         // the caller, unless the command changes no file, like a lock or a close.
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {
-            // 0 stands for a command for which no thread waits.
+            // The front end finds the program by the id of the calling thread. 0: no thread waits for this command.
             programs.note_queued(caller::thread().unwrap_or(0));
         }
 
-        // Reads of the altered bytes must wait until the cluster has this change.
+        // The shadow has no contents of files, so reads go to a node. Record which bytes this change alters, because
+        // reads of those bytes must wait until the cluster has the change.
         let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
         holder.queue.push_change(change, body.clone(), altered, touched);
         let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;

@@ -1,4 +1,10 @@
-//! A command on its way into the queue: what must happen next, and what was found out so far.
+//! A command on its way into the queue of write-behind: what must happen next, and what was found out so far.
+//!
+//! A command can be queued only after it has run on the *shadow*, the client's copy of the inodes that it has
+//! *borrowed* from the cluster. A request for further inodes, a *grant*, names them by their numbers. So for
+//! `unlink("a/b")`, the client may first have to look `b` up, and then wait for the grant. A command that is not queued
+//! is *synchronous*: its caller sends it, and waits for the cluster. The [parent module](super) has the loop that takes
+//! these steps.
 
 use crate::behind::policy::Reason;
 use crate::behind::walk::Forecast;
@@ -26,7 +32,8 @@ pub(super) enum NextStep {
     LookAhead(Forecast),
     /// Send the command synchronously, for this reason.
     Synchronous(Reason),
-    /// Queued changes were lost meanwhile, so check again whether the calling program is affected.
+    /// A queue was lost meanwhile, because its session ended. A program whose changes were in that queue must make no
+    /// further changes, so check again whether the caller is such a program.
     CheckCaller,
 }
 
@@ -71,6 +78,7 @@ impl Preparation {
             Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => return Ok(false),
             Ok(Answer::Attributes(found)) => Some(found.ino),
             Err(Failure::Refused(Refusal::NoSuchName)) => None,
+            // The lookup has not told which inode to ask for, so leave the command to the cluster.
             Ok(_) | Err(Failure::Refused(_)) => return Ok(false),
             Err(failure) => return Err(failure),
         };

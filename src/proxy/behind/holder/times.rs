@@ -1,7 +1,12 @@
-//! The file times of queued changes.
+//! The file times (mtime and ctime) of the changes that [write-behind](crate::behind) queues.
 //!
-//! The leader stamps a synchronous command with its clock. A queued change completes before the leader sees it, so the
-//! client chooses the time: its estimate of the leader's clock, but later than the times that programs have seen.
+//! Normally, a change gets its time from the leader's clock. But a queued change completes before the leader sees it,
+//! so the client must choose the time. It uses an estimate of the leader's clock, `Delegation::time`, which exists only
+//! while inodes are delegated to the client.
+//!
+//! The estimate may be behind. For example, `make` sees a source with the time 10.005 s, and writes its output while
+//! the estimate is 10.002 s. The output would look older than the source. So a queued change also gets a later time
+//! than programs have seen, except for times that are *far ahead*: further in the future than clock skew can explain.
 
 use super::delegation::Delegation;
 use super::state::Holder;
@@ -14,10 +19,10 @@ impl Holder {
         if inode.ctime <= self.latest_seen_time {
             return;
         }
-        // The time to remember is normally the ctime. But a file that was changed while a clock was far ahead keeps
-        // that ctime, because a ctime never decreases. Such a time must not spread to other files, so the mtime is
-        // taken instead, or nothing if the mtime is far ahead too. Without a delegation, the leader's time is unknown,
-        // and any time counts as plausible here; `next_time` checks it later.
+        // The time to remember is normally the ctime. But if a file was once changed under a clock that was far ahead,
+        // its ctime stays far ahead, because a ctime never decreases. Such a time must not spread to other files, so
+        // the mtime is taken instead, or nothing if the mtime is far ahead too. Without a delegation, the leader's time
+        // is unknown, and any time counts as plausible here; `next_time` checks the remembered time later.
         let now = self.delegation.as_ref().map(Delegation::time);
         let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
         if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
@@ -25,7 +30,8 @@ impl Holder {
         }
     }
 
-    /// The earliest time for the next queued change. `None`: there is no delegation.
+    /// The earliest time that the next queued change may have: the estimate of the leader's clock, or just after the
+    /// latest time that programs have seen, whichever is later. `None`: there is no delegation.
     pub fn next_time(&mut self) -> Option<Timestamp> {
         let now = self.delegation.as_ref()?.time();
         // A time far in the future comes from a wrong clock, and must not spread to further files.

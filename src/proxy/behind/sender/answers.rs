@@ -1,7 +1,11 @@
-//! Applies the final answer to a request.
+//! What the [sender](super) does with the cluster's final answer to a request.
 //!
-//! A status confirms the entries of the request, which are then durable. A refusal ends the session, and the queue is
-//! given up.
+//! With write-behind, the cluster *delegates* inodes to a client. A change of such an inode completes as soon as it is
+//! in the client's queue, and a task, the *sender*, later sends the queue's numbered entries in requests. It repeats
+//! each request until one of two *final* answers comes:
+//!
+//! * The *status* of the delegation. It *confirms* the entries of the request, which are then durable.
+//! * A refusal. The session then counts as ended, and the queue is *given up*: its changes are lost.
 
 use super::request::{FlushResult, PendingFlush};
 use crate::behind::calls::WriteBehindClient;
@@ -25,6 +29,8 @@ impl WriteBehindClient {
         match result {
             _ if was_given_up => {}
             Ok(status) => {
+                // The queue marks the entries up to `last` as confirmed, and notes how long the request took. Then the
+                // holder begins, renews or ends its delegation, as the status says.
                 holder.queue.confirm(last, &payload, received - sent.at);
                 holder.confirm(session.id, &flush.entries, status, sent, received);
                 self.report_durable(&holder.queue);
@@ -32,7 +38,8 @@ impl WriteBehindClient {
             Err(refusal) => {
                 // Either the session has ended, or the cluster has refused an entry because of a defect. In the second
                 // case the session still lives, but the client treats it as ended too: the session can queue nothing
-                // more, and may lack locks that programs count on.
+                // more, and may lack locks that programs count on. The number of open inodes is only for the error
+                // message.
                 self.shared.current.note_ended(session, self.shared.opens.lock().len());
                 let why = match refusal {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
@@ -41,7 +48,8 @@ impl WriteBehindClient {
                 self.give_up(&mut holder, why);
             }
         }
-        // While these changes were queued, the cache could not answer for the objects that they touch. Lift that ban.
+        // While these changes were queued, a node's answers about the inodes and names that they touch could lack them,
+        // and so the cache gave no such answers. From now on it may again.
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(payload.touched);
         }
@@ -54,11 +62,12 @@ impl WriteBehindClient {
         self.progress.notify_waiters();
     }
 
-    /// Tell the front end which changes can no longer be lost.
+    /// Tell the front end, such as a mount, which changes can no longer be lost. After a loss, the front end gives
+    /// errors only to the programs whose changes were not durable yet.
     fn report_durable(&self, queue: &Queue) {
         let Some(programs) = self.programs.get() else { return };
-        // The unconfirmed changes are the latest ones. If they are all locks and closes, giving them up would count as
-        // no loss, so the front end may treat everything as durable.
+        // The queue is confirmed in order, so all changes are durable except the latest `queue.changes`. If those are
+        // all locks and closes, giving them up would count as no loss, so everything may be treated as durable.
         if queue.changes_files() {
             programs.note_durable_except(queue.changes);
         } else {

@@ -98,8 +98,11 @@ impl WriteBehindClient {
         self.shared.client.flush(&request, &Bytes::new(), Instant::now() + FLUSH_TRY_TIME).await
     }
 
-    /// Send the next request, and any that can be streamed behind it. Returns when they all have their final answers.
+    /// Send the next request. If much data is queued, further requests follow without waiting for the first answer,
+    /// which is called *streaming*. Returns when all these requests have their final answers.
     async fn send_next(&self, session: &Session) {
+        // This also queues a grant or the return, if one is due. A grant carries `lifetime`: how long the cluster is to
+        // wait for this client if the client falls silent.
         let batch = self.holder.lock().next_request(self.options.lifetime, Instant::now());
         let first = PendingFlush::new(session, batch);
         if first.flush.entries.is_empty() {
@@ -109,6 +112,8 @@ impl WriteBehindClient {
             self.invalidate_before_return();
         }
 
+        // `stream` tries each request once, and applies the answers until a try fails. The failed request and those
+        // behind it are then repeated, one after the other.
         let unconfirmed = self.stream(session, first).await;
         for request in unconfirmed {
             let result = self.repeat(&request).await;
@@ -116,12 +121,15 @@ impl WriteBehindClient {
         }
     }
 
-    /// Make the front end, such as a mount's kernel, drop what the shadow has answered.
+    /// Make the front end, such as a mount's kernel, drop what the shadow has answered. Otherwise this could happen:
     ///
-    /// An answer of a node depends on an inode and on its name, and is dropped if either is invalidated. An answer of
-    /// the shadow depends only on the inode, which suffices as long as only this client can change the inode. After the
-    /// return, another client may unlink the file. That lowers the link count, but invalidates only the name, so the
-    /// front end would keep the shadow's outdated link count.
+    /// 1. The shadow answers that inode 7 has two links, and the kernel caches that answer.
+    /// 2. This client returns inode 7.
+    /// 3. Another client unlinks one of the two names. That invalidates only the name, and not the inode.
+    /// 4. The kernel still shows two links.
+    ///
+    /// An answer of a node would be dropped in step 3, because it depends on the inode and on its name. An answer of
+    /// the shadow depends only on the inode, which suffices only while no other client can change the inode.
     fn invalidate_before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         if let Some(cache) = self.shared.cache.get() {

@@ -1,4 +1,8 @@
 //! A `Flush` request with entries of the queue, and the cluster's final answer to it.
+//!
+//! With write-behind, a client queues its changes, and the [sender](super) later sends the queue in `Flush` requests. A
+//! request or its response may get lost. So the sender keeps each request, and repeats it until the answer is *final*:
+//! the cluster has either confirmed the entries, or refused them for good.
 
 use crate::behind::holder::SendTime;
 use crate::behind::queue::{Batch, Payload};
@@ -17,7 +21,10 @@ pub(super) struct PendingFlush {
     pub(super) flush: Flush,
     /// The concatenated data of the entries.
     pub(super) body: Bytes,
+    /// The changes' sizes, and the objects that they touch. The final answer releases both, in the queue and the cache.
     pub(super) payload: Payload,
+    /// When the request was first sent. A confirmation extends the client's delegation from this moment, by the time
+    /// since the boot, which counts a sleep of the machine too. The other clock, `at`, measures the round trip.
     pub(super) sent: SendTime,
 }
 
@@ -32,7 +39,11 @@ impl PendingFlush {
     }
 }
 
-/// The request for these entries. Each try sets its own `wait_ms`.
+/// The request for these entries. Each try sets its own `wait_ms`, the time for which the client waits.
+///
+/// Like a command, the request carries `first_outstanding`, the session's lowest sequence number that still awaits a
+/// reply. The cluster no longer executes commands with lower numbers, so an abandoned command cannot follow the
+/// entries.
 pub(super) fn flush_request(session: &Session, entries: Vec<Queued>) -> Flush {
     Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
 }

@@ -1,4 +1,13 @@
 //! The [`Cache`], and the [`Lease`] under which its values are valid.
+//!
+//! A client may reuse the answers of a node while it has a *lease* from that node. During the lease, the node sends
+//! *invalidations*: the objects (inodes and names) that changes have *touched*. A change of another client completes
+//! only when this client has *confirmed* the invalidation. The node sends none for this client's *own changes*, which
+//! the cache handles itself.
+//!
+//! An invalidation removes no value. It only goes into the *record of touched objects*, against which a value is
+//! checked before each use. The *front end*, such as a mount, has caches of its own, and is told through callbacks. The
+//! [parent module](super) has an example.
 
 use super::values::{ANSWER_BYTES, Cached, Key, Weight};
 use crate::client::ahead::ReadAhead;
@@ -27,8 +36,9 @@ const HOT_PART: f64 = 0.5;
 /// invalidation to its node.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
-/// Returns a future that the client awaits after [`OnDrop`], and before it confirms the invalidation. Meanwhile, other
-/// answers can be used.
+/// Lets the front end delay the confirmation of an invalidation. A mount cannot make the kernel drop a cached name, and
+/// so must wait until the name has expired there. The client awaits the returned future after [`OnDrop`], and before it
+/// confirms. Meanwhile, other answers can be used.
 pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The cached answers and contents of one proxy, and the lease under which they are valid.
@@ -42,10 +52,12 @@ pub struct Cache {
     /// Called after `on_drop`, but only for the invalidations that the node sends, and not for own changes.
     pub(crate) on_change_by_other: OnceLock<OnDrop>,
     pub(crate) delay: OnceLock<Delay>,
-    /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`].
+    /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`]. The lease of a cache that
+    /// stays unused is given back, because it delays the changes of other clients.
     is_used: AtomicBool,
     /// Wakes the [task that gets a lease](crate::client::lease).
     pub(crate) lease_wanted: Arc<Notify>,
+    /// Fetches the next bytes of files that are read sequentially.
     pub(crate) ahead: ReadAhead,
 }
 
@@ -55,8 +67,10 @@ pub struct Lease {
     pub(crate) node: Option<SocketAddr>,
     /// From when the last renewal was requested until the lease runs out. `None`: the lease was ended.
     pub(super) period: Option<Range<Instant>>,
+    /// The record of touched objects.
     pub(crate) changes: Changes,
-    /// The client's newest session, and the first sequence number in it that no own change has used yet.
+    /// The client's newest session, and the first sequence number in it that no own change has used yet. The client
+    /// tells the node to send no invalidations for the session's commands from that number on.
     pub(super) next_sequence: Option<(SessionId, Sequence)>,
     /// The outcome of an own change is unknown. That change may still be executed, and the node would send no
     /// invalidation for it. So this lease must not be renewed.

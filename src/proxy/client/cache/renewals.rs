@@ -1,7 +1,9 @@
-//! How the cache follows its lease.
+//! How the [cache](super) learns of the changes of other clients.
 //!
-//! Each renewal extends the lease, and brings an invalidation: the objects that were touched since the last renewal. If
-//! the client may have missed an invalidation, everything counts as touched.
+//! A client may use cached answers only while it has a *lease* from a node. The lease is short, so the client keeps
+//! asking for *renewals*. Each renewal extends the lease, and brings an *invalidation*: the objects (inodes and names)
+//! that changes have *touched* since the last renewal. The cache records these objects, and no longer uses the earlier
+//! answers that depend on them. If the client may have missed an invalidation, everything counts as touched.
 
 use super::parts::{Cache, Lease};
 use keelfs_base::bugs::{self, Bug};
@@ -18,8 +20,9 @@ impl Cache {
         // The lease ends early here, in case this machine's clock runs slower than the node's.
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
-        // Only the lease in which an own change had an unknown outcome is abandoned. A new lease begins without that
-        // mark, and outdates all earlier answers (see below).
+        // The node sends no invalidations for this client's own commands. So if such a command gets no reply, it may
+        // take effect unnoticed, and the client *abandons* the lease: that lease is never renewed. A new lease begins
+        // without that mark, and outdates all earlier answers (see below).
         if is_new {
             lease.is_abandoned = false;
         }
@@ -41,6 +44,8 @@ impl Cache {
         lease.node = Some(node);
         lease.period = Some(sent..until);
 
+        // The front end, such as a mount, has caches of its own, and must be told too. Both callbacks apply here:
+        // `on_drop` gets all changes, and `on_change_by_other` only those that may come from another client.
         let has_touched_something = objects.is_none_or(|objects| !objects.is_empty());
         if has_touched_something {
             (self.on_drop)(objects);
@@ -56,6 +61,7 @@ impl Cache {
         self.end_lease(&mut self.lease.write());
     }
 
+    /// As [`Cache::end`], for a caller that has locked the lease. The front end is told to drop everything (`None`).
     pub(super) fn end_lease(&self, lease: &mut Lease) {
         if lease.period.is_some() {
             lease.period = None;
