@@ -1,4 +1,9 @@
 //! Answers to queries, and to the request for the free space.
+//!
+//! [`Reader::with_state`] gets a state that is fresh enough, and must know two things about a query. The *blockers* are
+//! the delegations that must end first, because their mounts may have queued changes that alter the answer. The
+//! *dependencies* are the inodes and names whose change would outdate the answer. A client with a lease caches the
+//! answer until a dependency changes.
 
 use super::reader::{ReadOptions, Reader};
 use keelfs_fs::{Answer, Ino, Query, Refusal, State};
@@ -14,7 +19,7 @@ impl Reader {
         let evaluate = |state: &Arc<State>| {
             let answer = self.answer_with_log(state, query);
             let dependencies = state.dependencies(query, &answer);
-            // The client also learns which of the inodes in the answer have no extended attributes.
+            // Name the inodes in the answer that have no extended attributes, which saves the client a query for each.
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)
         };
@@ -38,6 +43,8 @@ impl Reader {
     /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
     /// reserves. Only the leader knows that number, so a follower asks the leader. If the leader does not answer, the
     /// follower reports the free space of its own disk.
+    ///
+    /// The total is not the size of a disk, but the free bytes plus the bytes of this node's log, which has all data.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
         // `None`: this node is the leader itself, or has got no answer from the leader.
         let free_bytes = match self.leader.writable_bytes(deadline).await {

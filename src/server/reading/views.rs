@@ -1,4 +1,10 @@
 //! A *view* is the state at one log index, which this node keeps while a client such as `keelfs backup` reads from it.
+//!
+//! A backup takes many requests, and reads them all from one view, so that it saves the tree of one moment.
+//!
+//! A mount with write-behind, the *holder* of a delegation, queues its changes of the delegated inodes, so the state
+//! may lack them. A delegation that is in the way of a view is a *blocker*. The node *recalls* it: the holder then
+//! sends its queue, and gives the inodes back.
 
 use super::files::{content, content_query};
 use super::queries::answer;
@@ -15,6 +21,7 @@ impl Reader {
     /// Nothing below `path` may be delegated in that state. Otherwise the view could lack a change that is still in the
     /// holder's queue, but contain a later change of another client. Programs have never seen such a tree.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+        // A witness lacks the contents of most files, so it makes the client try another node.
         self.must_be_data_node()?;
         let views = self.replica.views();
         let resolve_path = Query::Resolve { path };
@@ -25,8 +32,8 @@ impl Reader {
             _ => state.blockers(&resolve_path, SessionId(0)),
         };
 
-        // Wait until this node's state is fresh. Then keep the newest state as a view. If that view has blockers, give
-        // it up, recall them, and try again with a newer state.
+        // Wait until this node's state is fresh. The returned state is not needed, because `views.keep` takes the
+        // newest state itself. If that view has blockers, give it up, recall them, and try again with a newer state.
         self.state(Freshness::Linearizable, deadline).await?;
         loop {
             let Some(at) = views.keep() else { return Ok(None) };

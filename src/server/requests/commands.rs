@@ -3,6 +3,10 @@
 //! For example, a mount sends `Submit` with a write. Its node checks the command, and has the leader propose it. If the
 //! leader is another node, the command arrives there as `Propose`, and is checked again. So a command that no correct
 //! client sends is refused before it reaches the log.
+//!
+//! `wait_ms` is how long the sender of a request waits for the response. `client_time` is the newest cluster time that
+//! the client knows; if that time is too old, the leader refuses the command as *late*. `from` is the node that has
+//! sent the request, or `None` for a client. The session 0 means "no session".
 
 use super::parts::{Server, respond};
 use super::waiting::within;
@@ -39,8 +43,9 @@ impl Server {
         deadline: Instant,
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
+        // Each command needs some minimum format of the state, and the cluster's format rises with upgrades.
         let is_too_new = || request.command.format() > replica.state().format();
-        // The command may only seem too new, because this node lags. For example, a new cluster sets its format in one
+        // A command may only seem too new, because this node lags. For example, a new cluster sets its format in one
         // entry, and opens the client's session in a later one, and this node has applied neither. So wait for the
         // entry that opened the session, whose index is the number of the session, and test the format again below.
         if is_too_new() {
@@ -61,16 +66,18 @@ impl Server {
             return Ok(Err(Refusal::Unsupported));
         }
 
-        // A command that needs a delegated inode is refused, and that refusal recalls the delegation. The node then
-        // waits for the end of the delegation, and normally leaves the next try to the client.
+        // A command that needs an inode which is delegated to another mount is refused. The refusal *recalls* the
+        // delegation: that mount is asked to give its inodes back. This node waits for the end of the delegation, and
+        // normally leaves the next try to the client.
         //
         // Only a command for snapshots is proposed again here. Such a command needs a moment without any delegation,
-        // and the holders would borrow again during the pause between the client's tries. For all other commands,
+        // and mounts would get new delegations during the pause between the client's tries. For all other commands,
         // `request_to_repeat` is `None`, so the loop runs once.
         let request_to_repeat =
             if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
         let mut next_try = Some(request);
         while let Some(request) = next_try {
+            // The try is given up if this node loses contact with the leader.
             let cut_off = self.until_leaderless();
             let outcome = self.inner.leader.propose(request, body.clone(), client_time, deadline, cut_off).await?;
             let Err(Refusal::Delegated(blocked)) = outcome else { return Ok(outcome) };
@@ -79,7 +86,8 @@ impl Server {
             let has_ended = self.inner.reader.delegations.wait_until_ended(blocked, until).await.is_ok();
             next_try = if has_ended { request_to_repeat.clone() } else { None };
         }
-        // After this error, the client sends the command again, if its caller still waits.
+        // The command was not executed. The error is the same whether or not the delegation has ended by now: the
+        // client sends the command again, if its caller still waits.
         Err(TryError::Borrowed)
     }
 
@@ -113,7 +121,7 @@ impl Server {
     }
 
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
-    /// leader's last response. The client sends that time with its next commands, to show that they are not late. The
+    /// leader's last response (`links.heard`). The client sends that time with its next commands, as `client_time`. The
     /// body is empty while the cluster's format is too old for the refusal of late commands, which came with barriers.
     pub(crate) fn time_as_body(&self) -> Bytes {
         let state = self.inner.replica.state();

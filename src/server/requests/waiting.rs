@@ -2,7 +2,7 @@
 //!
 //! A client waits at one node at a time. So a node that cannot answer soon fails the request before its deadline, and
 //! the client tries another node. That happens in two cases: the node has lost contact with the leader, or it lags
-//! behind because its disk is full.
+//! behind because its disk is full. [`within`] only enforces the deadline itself.
 
 use super::parts::Server;
 use crate::reading::ReadOptions;
@@ -21,7 +21,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
 
-/// For [`Server::with_state`], if it is not known on which objects the value depends.
+/// For [`Server::with_state`], if it is not known on which objects the value depends. The node's lease does not cover
+/// such a value, so for a linearizable one, the node must first get a read index from the leader.
 pub(crate) const UNKNOWN_DEPENDENCIES: Option<Vec<Object>> = None;
 
 /// For [`Server::with_state`], if no delegation can affect the value.
@@ -30,8 +31,11 @@ pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
 }
 
 impl Server {
-    /// Compute a value from this node's state, as fresh as requested. `blockers` returns the delegations that must end
-    /// first. `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it.
+    /// Compute a value from this node's state, as fresh as requested.
+    ///
+    /// A mount that holds a delegation may have changes that no node knows yet. So `blockers` returns the delegations
+    /// that must end first. `evaluate` returns the value and its *dependencies*, the objects (inodes and names) whose
+    /// change would outdate the value.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
@@ -39,6 +43,7 @@ impl Server {
         blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
+        // `holder` would name a session whose own delegation is no blocker. No session has the number 0.
         let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
         let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, value).await
@@ -77,7 +82,7 @@ impl Server {
     }
 }
 
-/// Wait for `result` until the deadline. After that, the outcome is unknown.
+/// Wait for `result` until the deadline. What was begun may still take effect after that, so the error is `Unknown`.
 pub(super) async fn within<T>(
     deadline: Instant,
     result: impl Future<Output = Result<T, TryError>>,

@@ -20,7 +20,9 @@ impl Server {
         respond::<AwaitChange>(Ok(*applied.borrow()))
     }
 
-    /// Respond with the waiting lock requests of a session, once their hash differs from `seen`, or the time is up.
+    /// A request for a lock that is not free waits in the state, and the client must learn when that wait has ended.
+    /// So respond with the session's first `count_max` waiting requests, and with the hash of that list, once the hash
+    /// differs from `seen` or the time is up. `seen` is the hash in the client's previous response.
     pub(super) async fn await_locks(&self, AwaitLocks { session, seen, count_max, wait_ms }: AwaitLocks) -> Response {
         let replica = &self.inner.replica;
         let until = deadline(wait_ms);
@@ -34,7 +36,8 @@ impl Server {
                 return respond::<AwaitLocks>(Ok((waits, hash)));
             }
 
-            // List the requests again only after an entry has changed some lock.
+            // The session's list can change only if some lock or waiting request in the cluster changes. So do not
+            // build the list after each entry, but only when the hash of all locks has changed.
             let any_lock_changed = async {
                 while applied.changed().await.is_ok() {
                     if replica.state().locks_hash() != hash_of_all_locks {
@@ -49,9 +52,12 @@ impl Server {
         }
     }
 
-    /// Return the events, such as the creation of a file, that follow the entry `after`. If there are none, wait for
-    /// some, but only for half of the request's time, so that the empty response still reaches the client in time. A
-    /// client that begins to watch has no `after`, and only gets the index at which to begin.
+    /// Return the events at or below `path`, such as the creation of a file, that follow the entry `after`. If there
+    /// are none, wait for some, but only for half of the request's time, so that the empty response still reaches the
+    /// client in time. A client that begins to watch has no `after`, and only gets the index at which to begin.
+    ///
+    /// A mount names its own session as `except`, to leave out the events that its kernel has already reported. A
+    /// [`Gap`] says that `after` is older than the events that this node keeps, or does not exist yet.
     pub(super) async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
@@ -60,10 +66,11 @@ impl Server {
         // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
         // lease learns of commits at once.
         let applied_index = |state: &Arc<State>| {
-            // A state that has reached `after` is new enough, because the watcher waits for the later entries anyway.
-            // The dependencies tell `with_state` whether to accept the state. With an empty list, no entry can outdate
-            // the value, so a node with a lease answers at once. With unknown dependencies, the node first asks the
-            // leader for a read index, and waits until it has applied that index.
+            // `with_state` wants the objects on which the value depends, and they decide how long it waits:
+            // * If this node has applied `after`, its index is new enough, because the watcher waits for the later
+            //   entries anyway. With no dependencies, a node with a lease answers at once.
+            // * Otherwise the index must cover all completed changes, or a valid `after` could seem to lie in the
+            //   future. With unknown dependencies, the node asks the leader for such an index, and waits to apply it.
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
             (state.applied(), dependencies)

@@ -1,4 +1,8 @@
 //! What a node remembers about scoped certificates, and the client of one request.
+//!
+//! A scoped certificate restricts its client to a directory, to reading, or both: its *scope*. The [parent](super)
+//! checks each request against the scope. The state does not tell whether a certificate may use a deleted file, which
+//! has no path, or a *view*, an earlier state that the node keeps for a backup. So [`ScopedServer`] remembers both.
 
 use crate::requests::Server;
 use bytes::Bytes;
@@ -9,7 +13,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 
-/// The most used files that are remembered, for all scoped certificates together.
+/// How many files [`ScopedServer::used`] remembers at most, for all scoped certificates together.
 const USED_MAX: usize = 65_536;
 
 /// No session has this number. Requests use it to say "no session".
@@ -23,7 +27,8 @@ type CertificateId = u64;
 #[derive(Clone)]
 pub struct ScopedServer {
     pub(super) server: Server,
-    /// The files that each certificate has used, each with the last version that the certificate has seen.
+    /// The files that each certificate has used, each with the last version that the certificate has seen. If such a
+    /// file is deleted while it is open, this record lets the client [go on using it](super::orphans).
     pub(super) used: Arc<Cache<(CertificateId, Ino), LogIndex>>,
     /// The views of scoped clients: the certificate that has asked for each view, and the index of the view.
     pub(super) views: Arc<Mutex<Vec<(CertificateId, LogIndex)>>>,
@@ -40,8 +45,9 @@ pub(super) struct ScopedClient<'a> {
     pub(super) scoped: &'a ScopedServer,
     pub(super) scope: &'a Limit,
     pub(super) certificate: CertificateId,
-    /// The session whose delegation the client claims to hold, or [`NO_SESSION`]. The client's reads do not wait for
-    /// that delegation. The claim is not checked, because a false claim only gives this client old answers.
+    /// A read of a delegated inode waits for the end of the delegation, unless the reader holds that delegation itself.
+    /// So a client with write-behind names its session in its reads; for other requests, this is [`NO_SESSION`]. The
+    /// claim is not checked, because a false claim only gives this client old answers.
     pub(super) holder: SessionId,
 }
 

@@ -12,7 +12,7 @@
 //! * Scoped clients get no leases. A client with a lease hears of every change in the whole tree, and each change waits
 //!   for that client. Cost: a mount with a scoped certificate asks a node for each read.
 //! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check
-//!   runs as a long computation (`compute`).
+//!   runs in `compute`, which moves the node's other tasks to another thread meanwhile.
 //!
 //! `client` defines the types. `reads`, `commands` and `views` check these kinds of requests. `sessions` and `orphans`
 //! know which sessions and deleted files a certificate may use. `redaction` shortens the responses about the cluster.
@@ -47,6 +47,8 @@ impl ScopedServer {
         async move {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
+                    // A client with write-behind wraps its reads in a request that names its session, the `holder`, so
+                    // that they do not wait for the client's own delegation. Take that wrapper off.
                     let (request, holder) = request.without_holder();
                     let client = ScopedClient { scoped: &scoped, scope: &limit, certificate: key, holder };
                     client.answer(request, message.body).await
@@ -72,6 +74,8 @@ impl ScopedClient<'_> {
             // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
                 let tried = self.submit(request, body, client_time, deadline(wait_ms)).await;
+                // As for any client: the node makes no further try after an unknown outcome, so a result is never
+                // `uncertain`. The body tells the client the cluster time, for its next commands.
                 let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
                 return Ok((respond::<Submit>(executed), server.time_as_body()));
             }
@@ -112,6 +116,7 @@ impl ScopedClient<'_> {
             // that they do not use it.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
+            // An idle mount asks whether it may renew its session less often.
             | Request::MayRest(_)
             | Request::ReportOpenFiles(_)
             | Request::AwaitChange(_)

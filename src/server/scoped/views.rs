@@ -15,6 +15,7 @@ impl ScopedClient<'_> {
     /// Keep a view for this certificate, unless the scoped certificates have used up their share of the views.
     pub(super) async fn keep_view(&self, keep: KeepView) -> Response {
         let server = &self.scoped.server;
+        // The node first waits for the end of all delegations below this path, so that the view lacks no queued change.
         let response = server.keep_view(keep, self.scope.path.clone().into()).await;
         let Response::View(Some(at)) = response else { return response };
 
@@ -47,6 +48,8 @@ impl ScopedClient<'_> {
             return Err(Refusal::SessionEnded);
         }
         let state = self.scoped.server.inner.replica.views().get(at).ok_or(Refusal::SessionEnded)?;
+        // `subtree` shows the certificate's directory as the whole tree; `no_orphans` hides all deleted files. The
+        // check that a file lies within the directory can take long, so `compute` moves other tasks off this thread.
         compute(|| state.subtree(&self.scope.path, &no_orphans)?.answer(query).value)
     }
 }
