@@ -1,4 +1,8 @@
-//! How a front end turns the cache on, and keeps its own caches, such as the kernel's, consistent with it.
+//! How a *front end*, such as a mount, turns the cache on, and keeps its own caches consistent with it.
+//!
+//! While the proxy has a lease, its node tells it which *objects* (inodes and names) each change touches, and the
+//! change waits until the proxy has confirmed that *invalidation*. A mount passes answers on to the kernel, which
+//! caches them too. So the front end must take part in each invalidation, through the callbacks that are set here.
 
 use crate::client::cache::Cache;
 use crate::{CacheGuard, Delay, OnDrop, Proxy};
@@ -15,6 +19,7 @@ impl Proxy {
     pub fn enable_cache(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
+        // This task gets a lease when `lease_wanted` wakes it, and renews the lease. It ends when the cache is dropped.
         tokio::spawn(crate::client::lease::maintain(client, Arc::downgrade(cache), cache.lease_wanted.clone()));
     }
 
@@ -27,7 +32,9 @@ impl Proxy {
     }
 
     /// Set a second function that is called after `on_drop` of [`Proxy::enable_cache`], but only for changes that may
-    /// come from another client. Call this right after `enable_cache`.
+    /// come from another client. The kernel does not see such a change, so a mount has more to do than for its own: for
+    /// example, it must make the kernel look up a name again, to learn a new owner. Call this right after
+    /// `enable_cache`.
     pub fn report_changes_of_others(&self, report: OnDrop) {
         if let Some(cache) = self.shared.cache.get() {
             cache.on_change_by_other.get_or_init(|| report);
@@ -57,9 +64,10 @@ impl Proxy {
         Some(self.shared.cache.get()?.hold())
     }
 
-    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. If the inode is borrowed, the guard also has
-    /// its current attributes from memory. `None`: the kernel must not cache the attributes, for example because the
-    /// proxy has no cache, or the delegation of the inode is ending.
+    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. With write-behind, the inode may be delegated
+    /// to this client, which then has the current attributes outside the cache. The guard gets a copy of those, so that
+    /// it can check the answer. `None`: the kernel must not cache the attributes, for example because the proxy has no
+    /// cache, or the delegation of the inode is ending.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         match self.behind.get() {
             Some(behind) => behind.hold_attributes(ino),

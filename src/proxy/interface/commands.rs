@@ -1,7 +1,9 @@
-//! How a front end submits commands, and controls write-behind.
+//! How a *front end* (a mount, the library or the gateway) submits commands, and controls write-behind.
 //!
-//! Without write-behind, each command is sent in the proxy's session, and its caller waits for the cluster. With
-//! write-behind, a command is first offered to the queue, and is sent in that way only if the queue does not take it.
+//! Normally a command is *synchronous*: it is sent in the proxy's session, and its caller waits for the cluster. With
+//! write-behind (`behind`), a busy client *borrows* inodes, which the cluster then delegates to it. A command on these
+//! inodes completes in memory, and is *queued* to be sent later. So each command is first offered to write-behind, and
+//! is synchronous only if write-behind does not take it.
 
 use crate::behind::CommandCall;
 use crate::{Programs, Proxy, WriteBehind, WriteBehindStatus};
@@ -55,6 +57,8 @@ impl Proxy {
             return self.shared.submit(within, credentials, command, body, deadline);
         };
         Box::pin(async move {
+            // Write-behind may have to find out which inodes to borrow. `look_up` finds the inode at a name in the
+            // command. `prefetch` lists the directories that a program such as `rm -r` will probably reach next.
             let look_up = |query| self.query(query, deadline);
             let prefetch = |query| self.prefetch(query, deadline);
             let call = CommandCall { within, credentials, command: &command, body: &body };
@@ -85,6 +89,7 @@ impl Proxy {
         if was_alive_recently {
             return Ok(());
         }
+        // A `KeepAlive` can also report deleted files that the session has `closed`. This one reports none.
         let keep_alive = Command::KeepAlive { closed: Vec::new() };
         self.shared.submit(Some(session), Credentials::default(), keep_alive, Bytes::new(), deadline).await.map(drop)
     }
@@ -99,9 +104,11 @@ impl Proxy {
 
     /// Turn write-behind on: from now on, a command may be queued, and complete before it is durable.
     ///
-    /// The log index of a queued command is not known yet. So its reply has a lower version, change index or fencing
-    /// token than the cluster will assign, and so may the attributes that queries return. The attributes in a listing
-    /// may not reflect queued commands at all. Must be called within a tokio runtime.
+    /// A version, a change index (which also follows changes of metadata) and a fencing token are log indexes, and the
+    /// log index of a queued command is not known yet. So its reply has lower values than the cluster will assign, and
+    /// so may the attributes that queries return. The attributes in a listing may not reflect queued commands at all.
+    ///
+    /// Must be called within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {
         self.behind.get_or_init(|| crate::behind::start(self.shared.clone(), options));
     }

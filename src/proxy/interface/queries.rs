@@ -1,7 +1,12 @@
-//! How a front end runs queries.
+//! How a *front end* (a mount, the library or the gateway) runs queries.
 //!
-//! The first of these that has the answer serves a linearizable query: the borrowed inodes of write-behind, the cache,
-//! the node of the lease, and any node.
+//! The first of these that has the answer serves a linearizable query:
+//!
+//! 1. Write-behind (`behind`), if it is on. It has copies of the inodes that are delegated to this client, with the
+//!    *queued changes*, which have completed here but may not have reached the cluster.
+//! 2. The cache, which is valid while the client has a lease from a node.
+//! 3. The node of that lease, whose answer may then be cached.
+//! 4. Any node. That answer is just as fresh, but is not cached.
 
 use crate::client::Answered;
 use crate::{Proxy, View};
@@ -62,7 +67,10 @@ impl Proxy {
         Some(leased.answer)
     }
 
-    /// Get an answer into the cache, unless that would recall a delegation. The result may lack queued changes.
+    /// Get an answer into the cache, because it may be needed soon. The result may lack queued changes.
+    ///
+    /// A query about an inode that is delegated to another client normally *recalls* the delegation, which makes that
+    /// client give its inodes back. A prefetch is only a guess, so it recalls nothing, and returns `None` instead.
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
         // A node starts no recall for a request that can wait less than `RECALL_TIME_MIN`, so stay just below that.
@@ -96,6 +104,7 @@ impl Proxy {
     /// releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
+        // `ask_tree` moves to another node if the one in use lags. Only the node that has answered has the view.
         let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
         Ok(response.map(|at| View { client, node, at }))
     }

@@ -1,8 +1,9 @@
-//! How a front end reads files.
+//! How a *front end* (a mount, the library or the gateway) reads files.
 //!
-//! A read first waits until the cluster has the queued changes that may alter its bytes. It then reads under the lease
-//! if possible, and otherwise from any node. A large read takes several requests, whose bytes must all be of one
-//! version of the file.
+//! With write-behind (`behind`), a write completes in memory, and is *queued* to be sent later. But the bytes of a read
+//! come from the cache or from a node. So a read first waits until the cluster has the queued changes that may alter
+//! its bytes. It then reads under the client's lease if possible, which allows caching, and otherwise from any node. A
+//! large read takes several requests, whose bytes must all be of one version of the file.
 
 use crate::Proxy;
 use crate::client::contents::Needs;
@@ -17,6 +18,7 @@ impl Proxy {
     /// end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let range = FileRange { ino, offset, length };
+        // The version and the size of the file (its `Head`) are not returned, so only the bytes need to be current.
         let read = || self.read_cluster(range, Freshness::Linearizable, Needs::Bytes, deadline);
         if let Some(behind) = self.behind.get() {
             // The cluster lacks the queued changes. If none of them alters these bytes, try to read without waiting.
@@ -74,6 +76,8 @@ impl Proxy {
                 }
             }
 
+            // The read under the lease was impossible, or has failed. A read from any node is as fresh, but uncached.
+            //
             // Try again while the file changes during the read, but only for half of the time. An attempt that runs
             // into the deadline fails as if the cluster did not answer, which is the wrong error for a busy file.
             let retry_until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
@@ -104,6 +108,7 @@ impl Proxy {
         let mut bytes = BytesMut::from(&first[..]);
         while bytes.len() < wanted {
             let offset = range.offset + bytes.len() as u64;
+            // `bytes.len()` is below `wanted`, the part of the range before the end of the file, so this is positive.
             let length = range.length - bytes.len() as u32;
             let rest = FileRange { ino: range.ino, offset, length };
             let (next_head, more) = self.shared.client.read(rest, freshness, deadline).await?;

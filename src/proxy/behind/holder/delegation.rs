@@ -1,4 +1,11 @@
 //! One delegation: its shadow, and how long the shadow may be used.
+//!
+//! A *grant* delegates inodes to a client with write-behind, until the client's *return* gives them all back. Meanwhile
+//! the client executes commands on its copies of these inodes, the *shadow*, and queues the changes. Another client
+//! that needs one of the inodes *recalls* the delegation, which asks for the return.
+//!
+//! The cluster ends the delegation of a client that stays silent, and that client may not learn of it. So the shadow is
+//! valid only for a short time, which each *status*, the cluster's response to queued entries, extends.
 
 use crate::behind::clock::LeaderClock;
 use keelfs_base::timing::DELEGATION_HOLD_TIME;
@@ -53,7 +60,8 @@ impl Delegation {
         self.valid_until.saturating_sub(since_boot())
     }
 
-    /// Whether the delegation must be returned, however busy the client is.
+    /// Whether the delegation must be returned, however busy the client is. Its size and its age are limited. The limit
+    /// of the age ensures that a client which dies blocks only the inodes that it has just used.
     pub(super) fn must_be_returned(&self, now: Instant) -> bool {
         let is_too_old = now > self.begun + DELEGATION_HOLD_TIME;
         !self.is_usable() || self.shadow.is_full() || is_too_old

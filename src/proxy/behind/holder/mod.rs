@@ -1,10 +1,13 @@
 //! What a client knows of its delegation, and which entries it sends next. This is plain data under one lock: nothing
 //! here waits or sends.
 //!
-//! A client has at most one delegation, and is its *holder*. A *grant* is a log entry that delegates inodes to the
-//! client, which has then *borrowed* them. The client executes commands on the *shadow*, a state with copies of these
-//! inodes, and queues the changes. The *return* gives all inodes back. Another client that needs one of the inodes
-//! *recalls* the delegation, which asks for the return.
+//! With write-behind, a command completes in the client's memory, and is sent later. That is safe only for inodes that
+//! no other client can see or change meanwhile. A *delegation* reserves such inodes for one client, its *holder*.
+//!
+//! A client has at most one delegation. A *grant* is a log entry that delegates inodes to the client, which has then
+//! *borrowed* them. The client executes commands on the *shadow*, a state with copies of these inodes, and queues the
+//! changes. The *return* gives all inodes back. Another client that needs one of the inodes *recalls* the delegation,
+//! which asks for the return.
 //!
 //! A task, the *sender*, sends grants, changes and the return through the same queue. The cluster *confirms* each
 //! request with a *status* (`DelegationStatus`), which describes the delegation after the request. For example:

@@ -1,7 +1,9 @@
-//! Which entries the sender sends next.
+//! Which entries of write-behind's queue are sent next.
 //!
-//! Programs queue their changes themselves. A grant and the return are queued here, when they are due and no request is
-//! in flight.
+//! The queue has three kinds of entries. A *grant* asks the cluster to delegate inodes to this client, which then keeps
+//! copies of them, the *shadow*. *Changes* modify these inodes. The *return* gives them all back. Programs queue their
+//! changes themselves. A grant and the return are queued here, when they are due and no request is in flight. The
+//! caller is the *sender*, the task that sends the queue; the [parent](super) has an example.
 
 use super::delegation::Phase;
 use super::state::Holder;
@@ -43,18 +45,20 @@ impl Holder {
     fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
         let Some(wanted) = self.wanted.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
-        // The policy pauses the inodes that another client has needed recently.
+        // An inode that another client has needed recently is *paused*: this client does not ask for it for a while.
         let may_request = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
         let requested: Vec<Ino> = wanted.into_iter().filter(may_request).take(QUEUED_ITEMS_MAX).collect();
-        // Even a grant without inodes is useful if the shadow has run out of numbers for new inodes.
+        // Each grant also supplies inode numbers for the files that the client will create. So if the shadow has used
+        // up its numbers, even a grant without inodes is useful.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
         if requested.is_empty() && !lacks_numbers {
             return;
         }
 
         // Each grant takes a round of replication. So fill it up with the inodes that will probably be changed next:
-        // those in the same listing as a requested inode, those ahead of the walk, and those that similar bursts of
-        // changes have used before.
+        // * those that a program has seen in the same listing as a requested inode;
+        // * `predicted`: those that a program which walks through a tree, such as `rm -r`, will reach next;
+        // * those that earlier *bursts* have used, short runs of changes that began at the same inode as this one.
         let listed_together = requested.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
         let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
         let mut inodes = requested.clone();
@@ -65,7 +69,8 @@ impl Holder {
             }
         }
 
-        // If the client has a scoped certificate, its node fills in `within`.
+        // The client must predict the results of its changes, so it gets nothing if the state has a newer format than
+        // this build's `FORMAT`. If the client has a scoped certificate, its node fills in the directory as `within`.
         let grant = Grant { inodes, format: FORMAT, lifetime_ns: lifetime.as_nanos() as u64, within: None };
         self.queue.push(QueuedStep::Grant(grant));
         self.requested = Some(requested);

@@ -1,4 +1,9 @@
 //! How a delegation begins, is renewed, and ends, as the statuses from the cluster say.
+//!
+//! A client with write-behind sends a queue of entries. A *grant* asks the cluster to delegate inodes, of which the
+//! client then keeps copies, the *shadow*. Further entries change these inodes, and the *return* gives them all back.
+//! The cluster *confirms* each request with a *status*, which describes the delegation after the request. The status
+//! also reports a *recall*: another client waits for the return. The [parent](super) has an example.
 
 use super::delegation::{Delegation, Phase};
 use super::state::Holder;
@@ -8,8 +13,8 @@ use keelfs_base::timing::SHADOW_VALID_TIME;
 use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, LogIndex, Queued, QueuedStep, SessionId, Shadow};
 use std::time::{Duration, Instant};
 
-/// How far [`Delegation::time_max`] is ahead of the leader's clock in the last status. This is a quarter below the
-/// cluster's own limit, as a margin.
+/// The client gives its queued changes their file times itself, from an estimate of the leader's clock. These times may
+/// be so far ahead of the leader's clock in the last status. That is a quarter below the cluster's limit, as a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// When a request was first sent, by two clocks.
@@ -67,6 +72,8 @@ impl Holder {
         sent: SendTime,
         now: Instant,
     ) {
+        // The cluster waits for a silent client only for a limited time after the client's last request. Any try of
+        // this request may be the one that was executed, so the safe start of the validity is the first try.
         let valid_until = sent.since_boot + SHADOW_VALID_TIME;
         let time_max = status.clock.after(AHEAD_NS_MAX);
         // A status has two readings of the leader's clock: `clock` from when the leader stamped the entry, and
@@ -90,6 +97,7 @@ impl Holder {
         // Each measurement gives bounds for the leader's clock. Combined with the earlier bounds, they become tighter.
         delegation.clock = clock.narrowed_by(delegation.clock);
         delegation.time_max = time_max;
+        // Copy the granted inodes from the status into the shadow.
         delegation.shadow.take(status);
     }
 
@@ -112,7 +120,8 @@ impl Holder {
         self.wanted = None;
     }
 
-    /// Drop the queue and the delegation. Returns what the unsent entries have touched.
+    /// Drop the queue and the delegation, when the queued changes are lost. Returns what the unsent entries have
+    /// touched, so that the caller can tell the cache that these changes are no longer pending.
     pub fn clear(&mut self) -> Vec<Touch> {
         self.forget_delegation();
         self.queue.clear()

@@ -1,4 +1,9 @@
 //! The [`Holder`], and what it says about the borrowed inodes.
+//!
+//! With write-behind, a client *borrows* inodes: a log entry, the *grant*, delegates them to the client. The client
+//! changes its copies of them, the *shadow*, and queues the changes. A task, the *sender*, sends the grants and the
+//! changes to the cluster. Another client that needs a borrowed inode *recalls* the delegation. The [parent](super)
+//! shows how a delegation begins and ends.
 
 use super::delegation::Delegation;
 use crate::behind::policy::{Policy, Reason};
@@ -21,13 +26,16 @@ pub struct Holder {
     /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
     /// each grant also supplies the numbers for new inodes.
     pub wanted: Option<BTreeSet<Ino>>,
-    /// The wanted inodes for which the unconfirmed grant asks. `None`: there is no such grant.
+    /// The inodes that have moved from `wanted` into a grant which the cluster has not confirmed yet. `None`: there is
+    /// no such grant.
     pub(super) requested: Option<Vec<Ino>>,
-    /// The latest time that a program has seen in the attributes of a file. Later changes must get later times.
+    /// The latest time that a program has seen in the attributes of a file. The client chooses the file times of its
+    /// queued changes itself, and must choose later ones, because programs such as `make` compare the times of files.
     pub(super) latest_seen_time: Timestamp,
     /// The proxy is being closed, so no more commands are queued.
     pub is_closing: bool,
-    /// How many changes were lost so far. A change of this number shows that there was a new loss.
+    /// How many queued changes were lost so far, for example because the session ended before the cluster had them. A
+    /// caller detects a new loss by comparing this count before and after a wait.
     pub lost_changes: usize,
     /// How many delegations were recalled so far.
     pub recalls: u64,

@@ -1,4 +1,9 @@
-//! Sends requests until each has a final answer.
+//! Sends the requests of write-behind until each has a final answer.
+//!
+//! A request carries entries of the client's queue: a *grant* asks the cluster to delegate inodes, of which the client
+//! keeps copies, the *shadow*; *changes* modify them; the *return* gives them back. Programs were already told that
+//! their changes have succeeded, so the [sender](super) repeats a request without a deadline. A *final answer* is the
+//! *status* of the delegation, which confirms the entries, or a refusal after which the queue cannot continue.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
 //! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
@@ -19,7 +24,9 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The sender's pause while it has work, such as a delegation. During the pause, changes that nobody waits for are
-/// gathered. If there are none afterwards, the sender asks its node for a recall. Also the pause before a repetition.
+/// gathered. If there are none afterwards, the sender asks its node whether another client waits for the return.
+///
+/// Also the pause before a request is repeated.
 pub(super) const GATHER_TIME: Duration = Duration::from_millis(20);
 
 /// A try gets enough time to send its data at this rate. It ends earlier if its node falls silent, or loses the leader.
@@ -96,7 +103,8 @@ impl WriteBehindClient {
             self.shared.is_active.store(true, Relaxed);
             match flushed {
                 Ok(status) => Some(Ok(status)),
-                // Only these two refusals are final: after them, the queue cannot continue.
+                // Only two refusals are final: the session has ended, or the cluster has refused one of the queued
+                // changes (`BROKEN_QUEUE`). After either, the rest of the queue cannot be executed.
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
                 // A closed proxy no longer renews its session. So stop repeating, as if the session had ended.
                 Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),

@@ -2,6 +2,10 @@
 //!
 //! One answer often implies others. For example, a listing also answers the lookup of each of its names, and the query
 //! for the attributes of each of its inodes.
+//!
+//! The node gives each answer its *dependencies*, the inodes and names whose change would outdate it. A cached answer
+//! is *current* if no dependency was touched since the answer was requested, and is used only while the client's lease
+//! is valid too. A *fill* is a request whose answer may be cached. The [parent](super) has an example.
 
 use super::parts::{Cache, Lease};
 use super::values::{Cached, Key, Value};
@@ -17,7 +21,7 @@ use std::sync::Arc;
 pub(crate) struct CacheFill {
     /// The node of the lease, to which the request must go.
     pub(crate) node: SocketAddr,
-    /// When the request began, by the logical clock.
+    /// When the request began, by the cache's *logical clock*, a counter that rises with each invalidation.
     pub(crate) requested_at: u64,
 }
 
@@ -34,7 +38,7 @@ impl Cache {
         }
     }
 
-    /// The cached answer to a query, if it is still valid.
+    /// The cached answer to a query, if the lease is valid and the answer is current.
     pub(crate) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         let lease = self.valid_lease()?;
         if let Some(answer) = self.current_answer(&lease, query) {
@@ -58,12 +62,13 @@ impl Cache {
         }
     }
 
-    /// The value for this key, unless it is outdated.
+    /// The cached value for this key, if it is current.
     pub(super) fn current_entry(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
         self.entries.get(key).filter(|cached| lease.is_current(cached))
     }
 
-    /// Cache an answer, if the node allows it. The answers to other queries that follow from it are cached too.
+    /// Cache an answer, and the answers to other queries that follow from it. The node forbids that by sending no
+    /// dependencies.
     pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         // A deliberate bug that the tests must find: invalidations between the request and its answer are ignored.
@@ -90,6 +95,8 @@ impl Cache {
 
     /// Cache an entry of a listing as the answer to a lookup of its name.
     fn keep_lookup(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
+        // The attributes depend on the inode and on all its names, because removing a name changes the link count. The
+        // listing shows only one name, so a file with several names is not cached.
         let Some(dependencies) = entry.attributes.dependencies_at(parent, &entry.name) else { return };
         let lookup = Query::Lookup { parent, name: entry.name.clone() };
         self.keep_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);

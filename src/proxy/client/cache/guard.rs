@@ -1,8 +1,13 @@
-//! Lets a front end pass an answer on to the kernel.
+//! Lets a *front end*, such as a mount, pass an answer on to the kernel, which caches the answer too.
 //!
-//! If an invalidation came just before the kernel got the answer, the kernel would keep an outdated answer. So the
-//! front end takes a [`CacheGuard`], asks it whether the answer is still valid, and holds it until the kernel has the
-//! answer.
+//! When an inode changes, an *invalidation* outdates the answers about it, here and in the kernel. That can race:
+//!
+//! 1. The mount gets the attributes of inode 5 from the cache.
+//! 2. An invalidation of inode 5 arrives. The kernel has nothing to drop yet.
+//! 3. The mount gives the attributes to the kernel, which keeps them although they are outdated.
+//!
+//! So before step 3, the front end takes a [`CacheGuard`], asks the guard whether the answer is still valid, and holds
+//! the guard until the kernel has the answer.
 
 use super::parts::{Cache, Lease};
 use super::values::{Key, Value};
@@ -18,8 +23,10 @@ const KERNEL_MARGIN: Duration = Duration::from_millis(20);
 /// invalidated.
 pub struct CacheGuard<'a> {
     cache: &'a Cache,
+    /// An invalidation needs this lock for writing.
     lease: RwLockReadGuard<'a, Lease>,
-    /// Set if the answer is about a borrowed inode: its attributes, and how long its delegation remains usable.
+    /// Set by write-behind if the answer is about a *borrowed* inode, one that is delegated to this client, and so is
+    /// not answered from the cache. Has the inode's current attributes, and how long the delegation remains usable.
     pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
@@ -44,6 +51,7 @@ impl CacheGuard<'_> {
         if !lease.is_valid(&cache.awake) {
             return None;
         }
+        // A valid lease always has a `period`, the time from its last renewal to its end.
         let lease_left = lease.period.as_ref()?.end.saturating_duration_since(Instant::now());
         let time = lease_left.checked_sub(KERNEL_MARGIN)?;
 

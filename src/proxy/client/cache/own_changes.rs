@@ -4,16 +4,21 @@
 //! what such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
 //! reply is never cached. Of the contents of a file, an own write outdates only its range.
 //!
+//! The *front end*, such as a mount, passes answers on to the kernel, which caches them too. So each own change is
+//! also reported to the front end, through its callback `Cache::on_drop`, which drops the answers there.
+//!
 //! With write-behind, the front end also gets answers that bypass the cache: they come from the *shadow*, the client's
-//! in-memory copy of the inodes that it has *borrowed* from the cluster. The cache reports the changes of those inodes
-//! to the front end too.
+//! in-memory copy of the inodes that are delegated to it. The changes of those inodes are reported in the same way.
 
 use super::parts::{Cache, Lease};
 use crate::client::changes::Touch;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Ino, Object, Request, Sequence, SessionId};
 
-/// A command of this client that is in flight. If it is dropped before [`OwnChange::settle`], the lease ends.
+/// A command of this client that is in flight.
+///
+/// If this is dropped before [`OwnChange::settle`], the outcome is unknown: the command may still be executed at any
+/// time, and no invalidation would tell. So the lease then ends, and with it the use of all cached answers.
 pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
     touches: Vec<Touch>,
@@ -27,7 +32,8 @@ impl Cache {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         let following = (request.session, Sequence(request.sequence.0 + 1));
-        // Concurrent commands can get here in any order. A later session has a higher id, so the greater pair is newer.
+        // Advance `Cache::next_sequence` past this command. Concurrent commands can get here in any order, so keep
+        // the greater pair. That is the newer one, also across sessions, because a later session has a higher id.
         lease.next_sequence = lease.next_sequence.max(Some(following));
         self.report_own_change(&lease, &touches);
         lease.changes.begin(&touches);
@@ -100,13 +106,15 @@ impl Drop for OwnChange<'_> {
         }
         let mut lease = self.cache.lease.write();
         lease.changes.end(&self.touches);
-        // The record of touched objects must stay bounded. Renewals empty a full record, but a client without a lease
-        // gets no renewals. So the record is emptied here too.
+        // `lease.changes` records when each object was last touched, and must stay bounded. A full record is emptied by
+        // counting everything as touched. Each renewal of the lease checks for that, but a client without a lease gets
+        // no renewals. So check here too.
         if lease.changes.is_full() {
             lease.changes.touch_all();
             (self.cache.on_drop)(None);
         }
         if !self.is_settled {
+            // The mark keeps the next renewal from reviving this lease. The client must get a new one.
             lease.is_abandoned = true;
             self.cache.end_lease(&mut lease);
         }

@@ -1,4 +1,8 @@
 //! What the cache stores, and how much memory each value needs.
+//!
+//! The [cache](super) is one map from [`Key`] to [`Cached`], with a limit in bytes. It has the answers to queries, the
+//! contents of files, and notes about earlier reads, by which the client decides how to fetch further contents. A
+//! change removes nothing from the map. Instead, each value carries what is needed to recognize it as outdated.
 
 use bytes::Bytes;
 use keelfs_fs::{Answer, DirectoryEntry, Ino, Object, Query, Refusal};
@@ -30,10 +34,11 @@ pub(crate) enum Key {
     Head(Ino),
 }
 
-/// A cached value, with what decides whether it is still valid.
+/// A cached value. It is outdated if one of its `dependencies` was touched after `requested_at`.
 pub(crate) struct Cached {
-    /// When the value was requested, by the logical clock.
+    /// When the value was requested, by the cache's *logical clock*, a counter that rises with each invalidation.
     pub(crate) requested_at: u64,
+    /// The inodes and names whose change would outdate the value.
     pub(crate) dependencies: Arc<[Object]>,
     pub(crate) value: Value,
 }
@@ -41,6 +46,7 @@ pub(crate) struct Cached {
 /// The value for a [`Key`].
 pub(crate) enum Value {
     Answer(Result<Answer, Refusal>),
+    /// Bytes of a file, with the version and the size that the file had when they were read.
     Bytes(Head, Bytes),
     /// The offset at which the fetched range ended, and the size of the file then.
     Miss {
