@@ -1,8 +1,13 @@
 //! The calls that change a log: appends, votes, truncations, purges and imports.
 //!
-//! Each of them changes the log in memory and queues jobs for the writer, both under one lock. So a change is visible
-//! at once, and reaches the disk in the order of the calls. For example, after [`Log::append`] of entry 41, a read
-//! finds that entry immediately, but the callback `done` runs only when the entry is durable.
+//! Each of them changes the log in memory and queues *jobs* for the *writer*, the thread that writes records to the
+//! disk. Both happen under one lock. So a change is visible at once, and reaches the disk in the order of the calls.
+//! For example, after [`Log::append`] of entry 41, a read finds that entry immediately, but the callback `done` runs
+//! only when the entry is durable.
+//!
+//! `memory.index` is the table of the log's entries, which have the log indexes `first()..next()`. A *truncation*
+//! removes entries from the end of that range, with their bodies. A *purge* removes entries that a Raft snapshot covers
+//! from its beginning, but keeps their bodies, because files may still use them.
 
 use bytes::Bytes;
 
@@ -63,9 +68,9 @@ impl Log {
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
-        // A writer that is busy, or waits for its short delay, will read the new value by itself. That is the usual
-        // case, and a needless wake-up for each entry would take time from other work. Only an idle writer would sleep
-        // on until the next job.
+        // An *idle* writer sleeps until the next job, so it must be woken to record the new value. Usually the writer
+        // is busy, or sleeps only for a short delay, and then reads the value by itself. A needless wake-up for each
+        // entry would take time from other work.
         if memory.is_writer_idle {
             self.shared.wake();
         }
@@ -144,7 +149,8 @@ impl Log {
             Ok(())
         });
 
-        // If the writer has no thread of its own, run it here, or the wait below would never end.
+        // In simulations, the writer has no thread of its own, and the wait below would never end. `pump` then does one
+        // piece of the writer's work. It returns false if no work is left, or if the writer does have a thread.
         while self.pump() {}
         match receive.recv() {
             Ok(Ok(())) => Ok(()),
@@ -154,7 +160,8 @@ impl Log {
     }
 }
 
-/// Keep only the entries that are both committed and durable.
+/// Keep only the entries that are known to be committed, in the sense of [`Log::committed`]: an entry that is not
+/// durable yet does not count, even if Raft has reported it as committed.
 fn truncate_uncertain_entries(memory: &mut Memory) {
     let first_uncertain = memory.durable_committed().map_or(0, |committed| committed.index + 1);
     let first_removed = first_uncertain.max(memory.index.first());

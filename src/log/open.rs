@@ -1,8 +1,10 @@
 //! The ways to open a log, and the start of its writer.
 //!
-//! Each way first recovers the log in memory from the files, and then starts the writer where the last segment ends. A
-//! node uses [`Log::open`] or [`Log::open_with_peers`]. [`Log::inspect`] and [`Log::salvage`] use a read-only disk, so
-//! they change no file.
+//! Each way first runs *recovery*, which rebuilds the log in memory from its files, the *segments*, and repairs what a
+//! crash has left. Then it starts the *writer*, which appends new records where the last segment ends.
+//!
+//! A node uses [`Log::open`] or [`Log::open_with_peers`]. [`Log::inspect`] and [`Log::salvage`] must change no file,
+//! although recovery writes. So they use a [`ReadOnlyDisk`], which accepts writes, but keeps them in memory.
 
 use parking_lot::Mutex;
 use std::path::Path;
@@ -29,7 +31,8 @@ impl Log {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
 
-    /// Like [`Log::open`]. Damaged entries that no snapshot covers are fetched from other nodes with `fetch`.
+    /// Like [`Log::open`], but damaged entries that no Raft snapshot covers are fetched from other nodes. `fetch` gets
+    /// a range of log indexes, and returns the entries that it can get. `open` passes a `fetch` that finds none.
     pub fn open_with_peers(dir: &Path, fetch: &FetchEntries) -> Result<Log, StorageError> {
         let io = |source| StorageError::Io { operation: "open", file: dir.display().to_string(), source };
         Log::open_with_peers_on(Arc::new(RealDisk::open(dir).map_err(io)?), Options::default(), fetch)
@@ -53,8 +56,9 @@ impl Log {
     /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
     pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
         let disk = Arc::new(disk);
-        // Recovery saves a torn write in a file whose name is the position of that write. Such copies from earlier
-        // starts may exist already, so only a change of the highest position shows that this recovery has cut one off.
+        // Recovery does not return whether it has cut off a torn write. But it saves a copy of that write, here only in
+        // memory, in a file that is named after the write's position. Copies from earlier starts may exist already, so
+        // only a change of the highest position shows that this recovery has made one.
         let newest_torn_copy =
             || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
         let copy_before = newest_torn_copy();
@@ -78,6 +82,7 @@ impl Log {
         let shared = Arc::new(Shared::new(disk, options, memory));
         let writer = Writer::new(shared.clone(), tail);
         let (thread, pumped) = match threading {
+            // For deterministic simulations: the writer gets no thread, and the log's owner runs it with `Log::pump`.
             Threading::Pumped => (None, Some(writer)),
             Threading::Own => (Some(spawn_writer(writer, &shared)?), None),
         };

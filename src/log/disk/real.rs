@@ -1,4 +1,7 @@
 //! The [`Disk`] of a running node: a directory of the host.
+//!
+//! The log reaches its files only through the trait [`Disk`], so that tests can substitute a disk that loses power.
+//! Here each method is a plain operation on the directory. [`RealFile`] has the operations on an open file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,10 +20,11 @@ use super::{Disk, DiskFile};
 /// A directory of the host.
 ///
 /// The thread that runs a node's tasks must never wait for the disk. So methods that may wait first call
-/// [`before_disk`], which reports such a defect in debug builds.
+/// [`before_disk`], which in debug builds reports a call on that thread.
 pub struct RealDisk {
     directory: Arc<Path>,
-    /// Keeps a limited number of the [released](DiskFile::release) files open.
+    /// A log may have more files than a process can open. So it [releases](DiskFile::release) full segments: they are
+    /// closed, and opened again for a read. The pool keeps the most recently reopened ones open for further reads.
     pool: Pool,
 }
 
@@ -83,6 +87,8 @@ impl Disk for RealDisk {
     }
 
     fn cached_length(&self, name: &str) -> io::Result<u64> {
+        // The cache is the kernel's. This method is for files that are checked so often that the kernel has their
+        // metadata in memory. So it is not expected to wait for the disk, and does not call `before_disk`.
         Ok(self.directory.join(name).metadata()?.len())
     }
 

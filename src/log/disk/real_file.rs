@@ -1,8 +1,11 @@
-//! An open file in a directory of the host.
+//! An open file of the log, in a directory of the host. [`DiskFile`] says what each operation promises.
 //!
 //! File systems differ in what they support, so three operations have a substitute. Without `fallocate`, only the
-//! length is set. Without holes, zeros are written. Without direct reads, the range is dropped from the page cache, and
-//! read normally.
+//! length is set. Without holes, zeros are written. Without *direct reads*, which bypass the page cache to find damage
+//! on the disk, the range is dropped from the page cache, and read normally.
+//!
+//! The thread that runs a node's tasks must never wait for the disk. In debug builds, [`before_disk`] reports a call on
+//! that thread. The methods that only ask for a file's metadata do not make this check.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -33,6 +36,8 @@ const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// An open file of a [`RealDisk`](super::RealDisk).
 pub(super) struct RealFile {
     pub(super) directory: Arc<Path>,
+    /// A log may have more files than a process can open. So after `release`, and until `keep_open`, the file may be
+    /// closed between uses. `descriptor.file()` then opens it again, and so can fail.
     pub(super) descriptor: Descriptor,
     /// The cached result of [`DiskFile::allocated`]. Each `df` on a mount asks for it for all segments, so it is kept
     /// until the file changes.

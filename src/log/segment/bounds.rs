@@ -1,7 +1,9 @@
 //! Which entries a segment holds or truncates.
 //!
-//! These bounds order the removal of segments. For example, segment 7 holds entry 42, and segment 8 truncates the log
-//! from 42 on. If segment 8 were removed before segment 7, a restart would find entry 42 again.
+//! A truncation erases nothing on disk. It is a record of its own in the newest *segment*, a file of the log, and each
+//! start applies it again to the entries before it. For example, segment 7 holds entry 42, and segment 8 holds a record
+//! that truncates the log from 42 on. If segment 8 were removed before segment 7, a restart would find entry 42 again.
+//! So a segment must stay while it truncates entries of an older segment. [`IndexBounds`] shows when that may be so.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,10 +24,11 @@ impl Default for IndexBounds {
 }
 
 impl IndexBounds {
-    /// Widen the bounds for a record of the segment.
+    /// Widen the bounds for a record, given as its row in the segment's table of contents. A Repair record is a new
+    /// copy of a damaged entry, and counts as an entry.
     pub fn add(&self, row: &SealRow) {
-        // The row of a truncation names the last entry that stays, so `next` is the first truncated index. If no entry
-        // stays, the row has the index `u64::MAX`, which wraps to 0.
+        // For an entry, `next` is one more than its index. The row of a truncation names the last entry that stays, so
+        // `next` is the first truncated index. If no entry stays, the row has the index `u64::MAX`, which wraps to 0.
         let next = row.id.index.wrapping_add(1);
         match row.kind {
             RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),

@@ -1,9 +1,18 @@
 //! Verified reads of the records of a segment.
 //!
+//! A segment is a file of the log. Each *record* in it has these parts, and a [`Position`] says where they are:
+//!
+//! ```text
+//! │ head: a header, and a checksum for each 16 KiB block of the body │ command │ padding │ body │
+//! ```
+//!
+//! A position's `offset`, `command_at`, `body_at` and `body_end` count from the start of the segment. Its methods
+//! `…_in_record` count from the start of the record. The argument `index` is always the log index of the record.
+//!
 //! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
-//! fetches the record's *head* (its header and its table of checksums) and the 16 KiB block with those bytes. It checks
-//! that the head is intact and belongs to the expected entry, and that the block matches its checksum. A mismatch is
-//! [`StorageError::Damaged`], and so is a part of a record that the disk cannot read: a peer can repair both.
+//! fetches the head and the block with those bytes. It checks that the head is intact and belongs to the expected
+//! entry, and that the block matches its checksum. A mismatch is [`StorageError::Damaged`], and so is a part of a
+//! record that the disk cannot read: a peer can repair both.
 
 use bytes::Bytes;
 use keelfs_base::limits::BODY_CHECKSUM_BYTES;
@@ -28,8 +37,8 @@ impl Segment {
 
         let head = &buffer[..position.head_bytes()];
         let header = self.check_head(position, head, kind, id.index)?;
-        // Of the id, `check_head` has compared only the index, because an import has no more than that. An entry must
-        // also have the expected term and node.
+        // Of the id, `check_head` has compared only the index, because an *import*, a body that is stored without its
+        // entry, has no more than that. An entry must also have the expected term and node.
         if kind == RecordKind::Entry && header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
@@ -58,6 +67,8 @@ impl Segment {
         let first_block = from as usize / BODY_CHECKSUM_BYTES;
         let start = first_block * BODY_CHECKSUM_BYTES;
         let stop = (to as usize).next_multiple_of(BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
+        // One read from the head to `stop` also fetches all of the body before `start`. That is little in a small body,
+        // but a large body needs a second read to skip those bytes.
         let (head, blocks) = if position.body_bytes < LARGE_BODY_BYTES {
             self.read_small_body(position, index, start, stop)?
         } else {
@@ -105,7 +116,7 @@ impl Segment {
         Ok(head)
     }
 
-    /// The checksum of the command according to the head of the record at `position`.
+    /// The checksum of the command according to the head of the record at `position`. `None`: the head is damaged.
     pub fn command_crc(&self, position: &Position, head: &[u8]) -> Option<u32> {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }

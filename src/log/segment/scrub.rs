@@ -1,6 +1,7 @@
 //! How the *scrub*, the background task that verifies all records, reads them.
 //!
-//! The page cache could hide damage on the disk, so the scrub bypasses it. Most records are small, and a read from the
+//! The log stores its *records* one after the other in large files, the *segments*. An intact copy in the page cache
+//! could hide damage on the disk, so the scrub bypasses that cache. But most records are small, and a read from the
 //! disk for each would load the disk too much. So the scrub reads ahead, into a buffer of its own.
 
 use super::Segment;
@@ -13,7 +14,7 @@ const AHEAD_BYTES: u64 = 256 << 10;
 /// The read-ahead buffer of the scrub.
 #[derive(Default)]
 pub struct ReadAhead {
-    /// The sequence of the segment that `bytes` are from. `None`: the buffer is not valid.
+    /// The number (`sequence`) of the segment that `bytes` are from. `None`: the buffer is not valid.
     segment: Option<u32>,
     /// The offset of `bytes` in that segment.
     from: u64,
@@ -21,8 +22,8 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Bytes `from..to` of a segment. Unless the buffer has them, it is filled from `from` on. `None` if that read
-    /// fails, which may be because of bytes after `to`.
+    /// Bytes `from..to` of a segment. Unless the buffer has them, it is filled from `from` on. `None` if the range
+    /// exceeds the segment, or if the read fails, which may be because of bytes after `to`.
     fn get(&mut self, segment: &Segment, from: u64, to: u64) -> Option<&[u8]> {
         let is_same_segment = self.segment == Some(segment.header.sequence);
         let covers_range = self.from <= from && to <= self.from + self.bytes.len() as u64;
@@ -35,12 +36,14 @@ impl ReadAhead {
             self.segment = Some(segment.header.sequence);
             self.from = from;
         }
+        // The buffer begins at or before `from`: it covered the range already, or was just filled from there.
         self.bytes.get((from - self.from) as usize..(to - self.from) as usize)
     }
 }
 
 impl Segment {
-    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums.
+    /// Read the whole record at `position` from the disk, bypassing the page cache. Verify all its checksums, and that
+    /// it has this kind and this log index. A record that the disk cannot read counts as damaged too.
     pub fn verify(
         &self,
         position: &Position,

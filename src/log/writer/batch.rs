@@ -1,7 +1,12 @@
-//! The steps of one batch: stage its records, flush them to the file, sync the file, and complete its jobs.
+//! The steps of one *batch*: all the jobs that the [writer](super) takes from its queue at once, to share one sync.
 //!
-//! The callbacks report success only after the sync. A mark that is written without a batch is only staged and flushed,
-//! because nobody waits for it.
+//! The writer *stages* their records (encodes them in memory), *flushes* them to the file, and syncs the file. Then it
+//! *completes* the jobs: it notes where the records are, and calls the callbacks that report success.
+//!
+//! After a crash, recovery must tell a damaged durable record from an interrupted write. So each record says how far
+//! the file was synced before it, and thereby *proves* that sync. For example, a batch ends at offset 8192, so `synced`
+//! becomes 8192. When the next batch is flushed, `proven` becomes 8192 too. If no batch follows, the writer writes a
+//! *mark* as the proof: a small record that also names the last committed entry. Nobody waits for such a mark.
 
 use keelfs_base::bugs::{self, Bug};
 
@@ -38,7 +43,8 @@ impl Writer {
         true
     }
 
-    /// Make the staged records durable, together with a mark if the last committed entry has changed.
+    /// Make the staged records durable. Add a mark if `committed` is not the last committed entry that the records name
+    /// already, which is `recorded.committed`.
     fn finish_batch(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if committed != self.recorded.committed {
             self.put_mark(committed)?;
@@ -46,6 +52,8 @@ impl Writer {
         self.flush()?;
         let unsynced = self.synced..self.end;
         if !unsynced.is_empty() {
+            // After small batches, this fills the next blocks of the file with zeros. Later syncs of those blocks are
+            // then faster, because the file system need not update its own metadata for them.
             self.zeros.write_ahead(&self.segment, unsynced)?;
         }
         self.sync()
@@ -61,7 +69,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Write the staged records to the file, without a sync. They end at `self.end`.
+    /// Write the staged records to the file, without a sync. Staging has already advanced `self.end` past them.
     pub(super) fn flush(&mut self) -> Result<(), StorageError> {
         let mut slices = self.staged.slices();
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
@@ -90,7 +98,8 @@ impl Writer {
         Ok(())
     }
 
-    /// After the sync: enter the positions of the records in the index, then call the callbacks without the lock.
+    /// After the sync: enter the positions of the records in the log's index, the table in memory that says where each
+    /// entry and body is stored. Then call the callbacks without the lock.
     fn complete(&mut self, completions: Vec<Completion>) {
         let mut memory = self.shared.memory.lock();
         let mut callbacks = Vec::new();
@@ -104,8 +113,8 @@ impl Writer {
         // Entries stay in the cache at least until they are durable, so it may be over its limit.
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
-        // The index now knows all written records, and the next batch begins in this segment. A reclaim may remove only
-        // older segments, because it learns from the index which records are needed.
+        // The log frees a segment if the index knows no needed record in it. That test is safe only for segments before
+        // `batch_segment`, where the index knows all records. The next batch begins in the current segment.
         memory.batch_segment = self.segment.header.sequence;
         drop(memory);
 

@@ -1,7 +1,13 @@
-//! Which record a job becomes, and where that record is placed in the active segment.
+//! Which record a job becomes, and where that record is placed in the *active* segment, the newest file of the log.
 //!
-//! Records are only *staged* here: encoded in memory for the next flush. A record must leave space for the Seal record
-//! and the trailer, with which a full segment ends. If it would not, the writer first continues in a new segment.
+//! A [`Job`] is a queued change of the log. Its record is only *staged* here: encoded in memory, until the next *flush*
+//! writes it to the file. Staging also keeps two summaries up to date:
+//!
+//! * `rows` is the segment's table of contents. A full segment ends with a Seal record, which holds these rows, and a
+//!   *trailer*, which points to that record. If a record would leave no space for both, it goes into a new segment.
+//! * `recorded` is the vote, and the last appended, purged and committed entry. The next segment begins with a copy.
+//!
+//! [`crate::segment::format`] lists the kinds of records. A record that needs no entry's id has [`NO_ID`], all zeros.
 
 use bytes::Bytes;
 
@@ -24,10 +30,12 @@ impl Writer {
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Import { index, serial, body } => {
+                // An import is a body without its entry, so it has only a log index: no term, no node and no command.
                 let position = self.put(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
                 Ok(Some(Completion::Import { index, serial, position }))
             }
             Job::Repair { id, serial, command, body } => {
+                // A repair is a new copy of an entry that the log holds already, so `recorded.last` does not change.
                 let position = self.put(RecordKind::Repair, id, &command, &body)?;
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
@@ -57,6 +65,7 @@ impl Writer {
         }
     }
 
+    /// Stage a *mark*: a record that names the last committed entry.
     pub(super) fn put_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         self.put(RecordKind::Mark, NO_ID, &encode_id(committed), &Bytes::new())?;
         self.recorded.committed = committed;
@@ -77,6 +86,7 @@ impl Writer {
         self.stage(kind, id, position, command, body);
         if kind.has_seal_row() {
             let row = SealRow { kind, id, position };
+            // The bounds note which entries the segment holds or truncates. They decide when it may be removed.
             self.segment.bounds.add(&row);
             self.rows.push(row);
         }
@@ -104,6 +114,9 @@ impl Writer {
 
     /// Encode a record for the next flush. The caller has made sure that it fits.
     pub(super) fn stage(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
+        // Two fields of each header help recovery to judge damage before this record. `durable`, the offset up to which
+        // the segment is synced, tells damage from an interrupted write. `controls` counts the *control records*, such
+        // as votes, which no peer can replace. A jump in that count shows that such a record was lost.
         self.controls += kind.is_control() as u32;
         let record = RecordHeader {
             kind,

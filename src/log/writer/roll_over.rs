@@ -1,8 +1,12 @@
 //! How the writer leaves a full segment for the next one.
 //!
-//! It *seals* the full segment: it appends a Seal record, which is a table of contents, and writes a *trailer* at the
-//! end of the file, which points to that record. The next segment begins with a State record, which repeats the vote,
-//! and the last purged, committed and appended entry.
+//! The log is a series of files of fixed size, the *segments*, and the [writer](super) appends to the newest, *active*
+//! one. When that segment is full, the writer *seals* it: it appends a Seal record, and writes a *trailer* at the end
+//! of the file, which points to that record. The Seal record is a table of contents, made of the writer's `rows`. It
+//! spares the next start reading the whole segment.
+//!
+//! The next segment begins with a State record, which repeats the writer's `recorded`: the vote, and the last purged,
+//! committed and appended entry. So these facts survive the removal of older segments.
 
 use bytes::Bytes;
 use std::io::IoSlice;
@@ -20,7 +24,7 @@ impl Writer {
         self.begin_next_segment()
     }
 
-    /// Write the staged records, the Seal record and the trailer, and sync the segment.
+    /// Write the records that are still *staged* in memory, the Seal record and the trailer, and sync the segment.
     fn seal(&mut self) -> Result<(), StorageError> {
         self.flush()?;
 
@@ -44,7 +48,8 @@ impl Writer {
         self.sync()?;
 
         if let Some(loss) = loss {
-            // Keep the file open, because its descriptor may be the only way to the data.
+            // Keep the file open, because its descriptor may be the only way to the data. Remember the loss for the
+            // later checks for missing files, which can no longer see a truncation.
             self.shared.memory.lock().lost_before_seal.insert(self.segment.header.sequence, loss);
         } else {
             // Close the file. Readers open it again by its name.
@@ -60,18 +65,23 @@ impl Writer {
         let (spare, allocation_guard) = self.shared.take_spare();
         let uses_spare = spare.is_some();
         let sequence = self.segment.header.sequence + 1;
+        // This also writes the State record, which ends at the offset `end`.
         let (segment, end) = create_segment(&*self.shared.disk, &self.shared.options, spare, sequence, &self.recorded)?;
         drop(allocation_guard);
 
         let mut memory = self.shared.memory.lock();
         memory.active = sequence;
+        // The table of contents of the new segment has 0 rows so far.
         memory.active_free_bytes = segment.free_bytes(end, 0);
         if uses_spare {
+            // `take_spare` has raised this count, so that the spare counted as free space until it became a segment.
             memory.segments_in_progress -= 1;
         }
         memory.segments.insert(sequence, segment.clone());
 
-        // The new segment holds only its State record, which is a control record and is durable.
+        // The new segment holds only its State record, which is durable. So no sync is due (`synced`), and no later
+        // record needs to prove one (`proven`). The State record is the first *control record*, a record that no peer
+        // could replace. No zeros were written ahead of it yet, as the writer does to speed up small syncs.
         self.segment = segment;
         self.end = end;
         self.synced = end;

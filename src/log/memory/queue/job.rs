@@ -1,4 +1,13 @@
 //! What the writer is asked to do: the jobs in its queue, and the callbacks by which it reports their results.
+//!
+//! Callers change the log in memory, and queue a [`Job`] for each change: of the entries, of a body, or of the node's
+//! Raft vote. The *writer* turns the jobs into records on disk. It also records the *committed point*, the last entry
+//! that is known to be committed. It does so with a [`Batch`] of jobs, or else in a *mark*: a small record that holds
+//! only the committed point, and how far the last sync went.
+//!
+//! An entry or a body may be replaced while its job is queued, for example entry 42 by a new leader's entry 42. So such
+//! a job has a `serial`, a number that is never used again. By the serial, the writer sees whether what it has written
+//! is still current. The [parent module](super) has the whole example.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -15,7 +24,7 @@ pub enum Job {
         command: Bytes,
         body: Bytes,
     },
-    /// A body without its entry.
+    /// A body without its entry, such as a copy from a peer. `index` is the log index of that entry.
     Import {
         index: u64,
         serial: u64,
@@ -42,6 +51,7 @@ pub enum Job {
 }
 
 impl Job {
+    /// Only for a deliberate bug that the tests must find, which skips the sync of a batch with only such jobs.
     pub fn is_vote_or_callback(&self) -> bool {
         matches!(self, Job::Vote(_) | Job::Done(_))
     }

@@ -1,8 +1,10 @@
 //! The state that callers and the writer share: the log in memory, and the queue that keeps all changes in order.
 //!
-//! A caller never writes a record itself. With [`Shared::submit`], it changes the log in memory and queues [`Job`]s,
-//! both under one lock. The log's writer executes the jobs in order. So the records on disk have the same order as the
-//! changes in memory, and the log in memory is ahead of the disk by the jobs that are not completed yet.
+//! A caller never writes a record itself; only the log's *writer* does, normally on a thread of its own. With
+//! [`Shared::submit`], a caller changes the log in memory and queues [`Job`]s, both under one lock. Its last job is a
+//! *callback*, which tells the caller when the jobs before it are durable. The writer executes the jobs in order. So
+//! the records on disk have the same order as the changes in memory, and the log in memory is ahead of the disk by the
+//! jobs that are not completed yet.
 //!
 //! For example, a follower appends entry 42, and a new leader replaces that entry before it is written. The queue is
 //! then: entry 42, callback, truncation, another entry 42, callback. The writer writes both entries, but only the

@@ -1,8 +1,13 @@
 //! How callers hand work to the writer, and how the writer waits for it.
 //!
-//! A caller changes the log in memory and queues its callback under one lock, and then wakes the writer. The writer
-//! takes the whole queue as a batch. With an empty queue it sleeps: for [`MARK_DELAY`] if a mark is needed, and
-//! otherwise until it is woken.
+//! Only the log's *writer* writes records to the disk. A caller changes the log in memory and queues *jobs* for the
+//! writer, with a callback behind them, all under one lock. Then it wakes the writer, which takes the whole queue as a
+//! *batch*.
+//!
+//! Each batch also records two facts for the next start: the last committed entry, and how far the previous sync went.
+//! If one of these facts changes and no batch follows, the writer records them in a *mark*, a small record. So with an
+//! empty queue the writer sleeps for [`MARK_DELAY`] if a mark is needed, and otherwise until it is woken. The
+//! [parent module](super) explains why the next start needs these facts.
 
 use keelfs_base::telemetry::timings::Timings;
 use parking_lot::{Condvar, Mutex};
@@ -17,9 +22,10 @@ use crate::error::StorageError;
 use crate::options::Options;
 use crate::segment::format::{HEADER_BYTES, Position, ROW_BYTES};
 
-/// Delay before an idle writer records how far the last sync went.
+/// How long a writer with an empty queue waits for another batch before it writes a mark.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// Space for the State record with which each segment begins. Its largest part is the vote, with at most 1 KiB.
+/// Space for the State record, with which each *segment*, a file of the log, begins. That record's largest part is a
+/// copy of the node's vote, with at most 1 KiB.
 const STATE_BYTES_MAX: u32 = 2048;
 /// [`Shared::syncs`] can time several kinds of operations, which it numbers. Syncs are its only kind.
 pub const SYNC_TIMING: usize = 0;
@@ -33,8 +39,9 @@ pub struct Shared {
     pub snapshot_bytes: AtomicU64,
     /// How long the syncs of the writer took.
     pub syncs: Timings,
-    /// Held while disk space is allocated for a spare, or for a segment that is not made from a spare. So a new spare
-    /// cannot take the last free bytes while the writer needs them for its next segment.
+    /// Held while disk space is allocated for a *spare*, an empty file in reserve for a future segment, or for a
+    /// segment that is not made from a spare. So a new spare cannot take the last free bytes while the writer needs
+    /// them for its next segment.
     pub allocation_lock: Mutex<()>,
     /// Wakes the writer.
     wake: Condvar,

@@ -1,8 +1,12 @@
 //! The log in memory, and the changes to it.
 //!
-//! A change takes effect here at once, and queues the job that writes it to the disk. For example, [`Memory::append`]
-//! enters an entry in the index, puts its bytes into the cache, and queues a [`Job::Entry`]. So the entry is readable
-//! before it is durable.
+//! A change takes effect here at once, and queues a *job* for the *writer*, which writes the change to the disk later.
+//! For example, [`Memory::append`] enters an entry in the index, puts its bytes into the cache, and queues a
+//! [`Job::Entry`]. So the entry is readable before it is durable. The writer takes all queued jobs as one *batch*.
+//!
+//! An entry or a body may be replaced while its job is queued. So the job and the bytes in memory get the same
+//! *serial*, a number that is never used again. By the serial, the writer sees whether what it has written is still
+//! current. The [parent module](super) has an example.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -28,7 +32,7 @@ pub struct LogState {
     pub durable: Option<EntryId>,
 }
 
-/// An imported body that is not durable yet.
+/// An *import* that is not durable yet. An import is a body that is stored without its entry, such as a peer's copy.
 pub struct QueuedImport {
     pub serial: u64,
     pub body: Bytes,
@@ -36,11 +40,13 @@ pub struct QueuedImport {
 
 /// The state of the log in memory. [`Shared`](super::Shared) holds it under one lock.
 pub struct Memory {
+    /// Where each entry and each body is stored.
     pub index: Index,
+    /// The bytes of recent entries, including all that are not durable yet.
     pub cache: Cache,
     /// Imported bodies that are still queued, by log index.
     pub imports: BTreeMap<u64, QueuedImport>,
-    /// All segments, by sequence number.
+    /// All *segments*, the files of the log, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
     /// The segments whose files somebody had deleted, replaced or truncated by the time the writer finished (*sealed*)
     /// them. Each has words for a message, such as "was deleted". The next start would not find their content.
@@ -58,11 +64,13 @@ pub struct Memory {
     /// free space of the log.
     pub segments_in_progress: u64,
     /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
-    /// half-made spare count neither as free on the disk nor as a spare, so [`crate::space`] corrects for them by this.
+    /// half-made spare count neither as free on the disk nor as a spare. [`crate::space`] uses this earlier value so
+    /// that the log's free space does not seem to shrink meanwhile.
     pub free_before_spare: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
-    /// The committed point as Raft has reported it. It may be ahead of the durable entries.
+    /// The *committed point*: the last entry that Raft has reported as committed. It may be ahead of the durable
+    /// entries. The writer records it with the next batch, or, if none follows, in a small record called a *mark*.
     pub committed: Option<EntryId>,
     /// All entries below this index are durable.
     pub durable_next: u64,
@@ -113,6 +121,7 @@ impl Memory {
 
     /// Queue the next entry of the log. It is readable at once. The caller has checked that an absent body is empty.
     pub fn append(&mut self, entry: Entry) {
+        // The position has only the lengths so far. The writer fills in the segment and the offset after its sync.
         let position = Position::unwritten(&entry);
         let Entry { id, command, body } = entry;
         let body = match body {
@@ -142,7 +151,7 @@ impl Memory {
     /// Queue a body without its entry. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
         let serial = self.new_serial();
-        // The default position means that the record is not written yet.
+        // The default position has the segment 0, which means that the record is not written yet.
         let position = Position { body_bytes: body.len() as u32, ..Position::default() };
         self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
         self.imports.insert(index, QueuedImport { serial, body: body.clone() });

@@ -1,8 +1,11 @@
 //! The names and the bytes of the files of Raft snapshots.
 //!
-//! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item,
-//! the *meta*, is the caller's description of the snapshot. The header names the last entry that the snapshot covers.
-//! A file consists of the header, the items and the *end*. Offsets and lengths are in bytes:
+//! A snapshot holds the node's state after one log entry, which its header names. The log's *caller*, the Raft layer,
+//! encodes that state; here it is opaque. A snapshot can be large, so it is streamed as a sequence of *items*, each
+//! with a checksum. The first item, the *meta*, is the caller's description of the snapshot.
+//!
+//! A file consists of the header, the items and the *end*. The header has the same length and the same format version
+//! as that of a log segment. Offsets and lengths are in bytes, and numbers are little-endian:
 //!
 //! ```text
 //! part     offset  length  content
@@ -61,12 +64,12 @@ pub(super) fn snapshot_index(name: &str) -> Option<u64> {
     (snapshot_name(index) == name).then_some(index)
 }
 
-/// Temporary name of a snapshot that this node writes.
+/// The name of a snapshot of this node's own state, until the file is complete and is renamed to [`snapshot_name`].
 pub fn own_name(last: EntryId) -> String {
     format!("{}.tmp", snapshot_name(last.index))
 }
 
-/// Temporary name of a snapshot that was received from another node.
+/// Like [`own_name`], for a snapshot from another node. The node may be writing one of its own at the same time.
 pub fn received_name(last: EntryId) -> String {
     format!("received-{:020}.tmp", last.index)
 }

@@ -1,7 +1,11 @@
 //! The files of Raft snapshots, and the search for the newest valid one.
 //!
-//! Publishing a snapshot removes the older ones last. A crash just before that removal leaves an older snapshot, which
-//! is used if the newest one is damaged. That choice must be made before the caller gets the first item, so
+//! A snapshot is a file with the node's state at one log index. It has a header, then the *meta*, which describes the
+//! snapshot, and then the state as a stream of opaque *items*. A new snapshot is *staged* under a temporary name, and
+//! then *published*: it gets its final name, and afterwards the older snapshots are removed.
+//!
+//! A crash just before that removal leaves an older snapshot, which is used if the newest one is damaged. But the
+//! damage may be near the end of the file, and a caller that has consumed items cannot switch to another snapshot. So
 //! [`open_newest`] first verifies the whole file. The file is therefore read twice, the second time usually from the
 //! page cache.
 //!

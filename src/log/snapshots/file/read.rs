@@ -1,7 +1,11 @@
-//! How the file of a Raft snapshot is read: once, from start to end, one item at a time.
+//! How the file of a Raft snapshot is read: in one pass, one item at a time.
 //!
-//! An item is returned only if it matches its checksum. That the file is complete shows only at its end, which holds
-//! the number of items and a checksum of the whole file. So a caller may get intact items, and then an error.
+//! The file has a header, the *meta* (the caller's description of the snapshot), the node's state as a stream of opaque
+//! *items*, and a final part called the *end*. The meta is stored like an item: a length, a checksum, and the content.
+//! The end has the marker [`END`] in place of a length. [`layout`](super::layout) gives the bytes.
+//!
+//! An item is returned only if it matches its checksum. But only the end shows that the file is complete: it holds the
+//! number of items, and a checksum of everything before it. So a caller may get intact items, and then an error.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -85,6 +89,7 @@ impl SnapshotReader {
         // The checksum of the file does not cover the end, so note it before the end is taken.
         let file_crc = self.input.crc;
         let end = self.input.take(END_BYTES as usize)?;
+        // The end has its own checksum at offset 4, the number of items at 8, and the checksum of the file at 16.
         let is_end_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..]);
         let matches_contents = get_u64(&end, 8) == self.items && get_u32(&end, 16) == file_crc;
         if is_end_intact && matches_contents && self.input.remaining() == 0 {
@@ -117,7 +122,7 @@ struct SnapshotInput {
     read: ReadFn,
     path: String,
     length: u64,
-    /// Position in the file of the end of the buffer.
+    /// How far the file was read, at most `length`. The bytes in `buffer` are the last ones before this offset.
     offset: u64,
     /// The bytes that were read from the file, but not taken yet.
     buffer: Bytes,

@@ -1,5 +1,9 @@
 //! How the file of a Raft snapshot is written.
 //!
+//! A snapshot holds the node's state after the log entry `last`. Its file has a header, the *meta* (the caller's
+//! description of the snapshot), the state as a stream of opaque *items*, and the *end*, by which a reader knows that
+//! the file is complete. [`layout`](super::layout) gives the bytes.
+//!
 //! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under
 //! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
 //! removed.
@@ -71,6 +75,7 @@ impl StagedSnapshot {
         let disk = self.disk.clone();
         let index = self.id.last.index;
         let name = snapshot_name(index);
+        // The new name may need a block. Unlike `disk.rename`, this `rename` frees a small reserve if the disk is full.
         rename(&*disk, &self.temporary, &name).map_err(|e| disk.io_error("rename", &self.temporary, e))?;
         disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", &name, e))?;
 
@@ -109,6 +114,8 @@ fn write_contents(
         count += 1;
     }
 
+    // The end holds its marker, the number of items and the checksum of the file so far. Its own checksum, at offset 4,
+    // covers the latter two fields, and so is filled in last.
     let mut end = [0; END_BYTES as usize];
     put_u32(&mut end, 0, END);
     put_u64(&mut end, 8, count);
