@@ -1,13 +1,15 @@
 //! How a process adds to its ledger, and saves it.
 //!
-//! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. They also end connections that
-//! exist already. For example, a node gets the revocation of a connected mount's certificate. [`Keys::learn`] adds it
-//! to the ledger, and wakes all connections. Each connection checks the certificate of its other end again, and the
-//! mount's connection closes.
+//! The [`Ledger`] is the cluster's record of which certificates were invited, used and revoked. Each such fact is an
+//! [`Entry`]; it has nothing to do with the Raft log. A process has a copy of the ledger in its [`Keys`], and *learns*
+//! further entries, for example from other machines.
 //!
-//! The ledger also records which certificates were invited, and which were used. A node saves the whole ledger in its
-//! data directory. Other processes save only the revocations, in their certificate directory. A save is skipped if the
-//! *digest*, a hash of the part to be saved, equals the digest of what is on disk already.
+//! A revocation also ends connections that exist already. For example, a node gets the revocation of a connected
+//! mount's certificate. [`Keys::learn`] adds it to the ledger, and wakes all connections. Each connection checks the
+//! certificate of its other end again, and the mount's connection closes.
+//!
+//! A node saves the whole ledger in its data directory. Other processes save only the revocations, in their certificate
+//! directory. A save is skipped if the *digest*, a hash of the part to be saved, equals the digest of what is on disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,9 +29,11 @@ impl Keys {
     pub fn learn(&self, entry: Entry) -> std::result::Result<(), BadEntry> {
         let is_revocation = matches!(entry, Entry::Revocations(_));
         let mut is_new = Ok(false);
+        // `loaded` is a watch channel, to which the connections subscribe. The closure's change to the ledger always
+        // takes effect; its result only decides whether the connections are woken.
         self.loaded.send_if_modified(|loaded| {
             is_new = Arc::make_mut(&mut loaded.ledger).add(entry);
-            // Every entry is stored, but only a new revocation wakes the connections.
+            // Only a new revocation can end a connection.
             is_revocation && is_new == Ok(true)
         });
         is_new.map(drop)

@@ -1,5 +1,9 @@
 //! How a certificate directory becomes [`Keys`]: its files are parsed and checked, and TLS is configured with them.
 //!
+//! The keys of a process are its certificate, its private key, the CAs that it trusts, and its copy of the [`Ledger`],
+//! the cluster's record of certificates. The ledger starts with the revocations in two files of the directory:
+//! `revoked.pem` comes from the CA, and in `ledger` this machine has saved what it learned from the nodes.
+//!
 //! A process checks its own certificate as other processes would. So an expired certificate, for example, fails the
 //! start, instead of every later handshake.
 
@@ -34,8 +38,9 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Like [`load`](Self::load), but succeeds even if the certificate in the directory is revoked. A reload needs
-    /// that, because the other revocations in the directory must still take effect.
+    /// Like [`load`](Self::load), but succeeds even if the certificate in the directory is revoked. A running process
+    /// needs that when it reads the directory again ([`Keys::reload`]), because the other revocations in the directory
+    /// must still take effect.
     pub(super) fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
@@ -43,7 +48,8 @@ impl Keys {
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
         keys.merge_into_ledger(store::read(directory)?);
-        // All revocations in the ledger have just been read from the directory, so they need not be saved again.
+        // `Keys::new` has taken the revocations of `revoked.pem`, and `store::read` those of the file `ledger`. So all
+        // are on disk already. A save is skipped as long as their *digest*, a hash, equals `saved_digest`.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
@@ -85,6 +91,7 @@ impl Keys {
         })
     }
 
+    /// An error if the ledger revokes this process's own certificate. [`NEW_KEYS`] tells the user how to get a new one.
     pub(super) fn check_not_revoked(&self) -> Result<()> {
         if self.ledger().is_revoked(&self.serial()) {
             return Err(failed("use the certificate in", &self.directory, &format!("it was revoked: {NEW_KEYS}")));

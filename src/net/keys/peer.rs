@@ -1,8 +1,11 @@
 //! The certificate of the other end of a connection.
 //!
 //! TLS checks a certificate only in the handshake, but a connection may outlast the certificate's validity. So each
-//! connection runs [`PeerCertificate::wait_until_invalid`], which checks again after a reload, after a new revocation,
-//! and when the certificate expires.
+//! connection runs [`PeerCertificate::wait_until_invalid`], which checks again on three occasions:
+//!
+//! * This process *reloads* its [`Keys`]: it reads its certificate directory again, and may then trust other CAs.
+//! * A new revocation enters the *ledger*, this process's copy of the cluster's record of certificates.
+//! * The certificate expires.
 
 use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ pub(crate) struct PeerCertificate {
     holder: Subject,
     /// The certificate, followed by those of its issuers if the other end has sent any.
     chain: Arc<[CertificateDer<'static>]>,
-    /// The keys of this process, which decide whether the certificate is still accepted.
+    /// The keys of this process. Their trusted CAs and their ledger decide whether the certificate is still accepted.
     keys: Keys,
 }
 
@@ -47,6 +50,7 @@ impl PeerCertificate {
         self.holder.id()
     }
 
+    /// If the certificate is scoped: its directory, and whether it may only read. `None`: it is not scoped.
     pub(crate) fn limit(&self) -> Option<Arc<Limit>> {
         self.holder.limit.clone()
     }
@@ -65,9 +69,11 @@ impl PeerCertificate {
     /// Wait until a handshake would no longer accept this certificate, and return the reason. That can happen after a
     /// reload, or when the certificate is revoked or expires.
     pub(crate) async fn wait_until_invalid(&self) -> String {
+        // `loaded` is a watch channel, which notifies of each reload and each new revocation.
         let mut changes = self.keys.loaded.subscribe();
         loop {
-            // This marks the keys as seen before they are checked, so a change during the checks ends the wait below.
+            // Fetch the CAs that are trusted now. This also marks the channel as seen before the checks, so a change
+            // during the checks ends the wait below.
             let trust = changes.borrow_and_update().ledger.trust.clone();
             if self.is_revoked() {
                 return "its certificate was revoked".into();
@@ -77,6 +83,7 @@ impl PeerCertificate {
             }
 
             // The certificate is valid now. Check again when the keys of this process change, or when it has expired.
+            // Certificates count whole seconds, and `expiry` is the last second in which the certificate is valid.
             let invalid_from = match trust.expiry(&self.chain[0]) {
                 Ok(last_valid) => last_valid + Duration::from_secs(1),
                 Err(why) => return why.to_string(),

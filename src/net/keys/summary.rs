@@ -1,4 +1,8 @@
 //! What monitoring learns about the CAs and the revocations of a process.
+//!
+//! Each process decides alone which certificates it accepts: it reads the trusted CAs from its own certificate
+//! directory, and keeps the revocations in its own copy of the *ledger*, the cluster's record of certificates. So
+//! processes can disagree. For example, a node that has missed a revocation still accepts the revoked certificate.
 
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +18,7 @@ pub struct Summary {
     pub authorities_hash: u64,
     pub revoked: u64,
     pub revoked_hash: u64,
-    /// The last reload has found unusable files.
+    /// The last attempt to read the certificate directory again found unusable files. The previous files stay in use.
     pub reload_failed: bool,
 }
 
@@ -23,6 +27,7 @@ impl Keys {
         let ledger = self.ledger();
         let certificates = ledger.trust.authorities.iter().map(|authority| &authority[..]);
         let (authorities, authorities_hash) = count_and_hash(certificates);
+        // Each list is signed by a CA, and names revoked certificates by their serial numbers. Lists may overlap.
         let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
         let (revoked, revoked_hash) = count_and_hash(serials.map(Vec::as_slice));
         let reload_failed = self.loaded.borrow().reload_failed;

@@ -1,8 +1,9 @@
 //! The calls of one connection that wait for their responses.
 //!
-//! Responses arrive in any order. So a call registers its number in [`PendingCalls`] before its request is sent, and
-//! waits as a [`QueuedCall`]. The wait ends with the response, at the deadline, or when the connection is lost. A call
-//! that is dropped removes its registration.
+//! A *call* is a request and the wait for its response. A connection carries many calls at once, and their responses
+//! arrive in any order. So each request has a number, which its response repeats. A call registers its number in
+//! [`PendingCalls`] before its request is sent, and waits as a [`QueuedCall`]. The wait ends with the response, at the
+//! deadline, or when the connection is lost. A call that is dropped removes its registration.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -68,8 +69,9 @@ pub(super) struct QueuedCall {
     pub(super) number: u64,
     pub(super) response: oneshot::Receiver<Message>,
     pub(super) pending: Arc<PendingCalls>,
+    /// Must be notified if the server rejects this node. `None`: the link was not made as one between nodes.
     pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
-    /// Counts the bytes of the request as in flight.
+    /// A link limits the total bytes of its unanswered requests. This request's bytes count until the call is dropped.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
@@ -85,8 +87,8 @@ impl QueuedCall {
         let why = match message.kind {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {
-                // The server has rejected this node. Pass the rejection to this node's admission check, and fail the
-                // call with the rejection's reason.
+                // The header holds the encoded rejection. `report_rejection` decodes it, passes it to the closure, and
+                // returns an error with the rejection's reason.
                 let notify_admission = |rejection| handshake::notify(self.admission.as_deref(), rejection);
                 let error = handshake::report_rejection(&message.header, notify_admission);
                 error.to_string()

@@ -1,8 +1,11 @@
-//! One connection attempt: dial, encrypt if this process has a certificate, and shake hands.
+//! One attempt of a [`Link`](super::Link) to connect to its address.
 //!
-//! The attempt owns the lock of the link's connection, so at most one attempt runs at a time. Its error tells an
-//! address that does not respond from a process that refuses the handshake, because only a refusal pauses further
-//! attempts.
+//! The attempt dials, and then makes up to two handshakes: that of TLS if this process has a certificate, and then
+//! keelfs's own, in which both ends say who they are ([`Hello`]). The attempt owns the lock around the link's
+//! connection, so at most one attempt runs at a time.
+//!
+//! A *refused* handshake, for example for a wrong certificate, usually happens again, so the link pauses before the
+//! next attempt. Other failures cause no pause. So [`connect_error`] must tell the two kinds apart.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -66,6 +69,7 @@ impl LinkState {
         let hello = Hello {
             cluster: self.own.cluster,
             node: self.own.node,
+            // For a node: its data directory, and how often it has started there. This exposes an emptied or old disk.
             start: self.own.start,
             purpose: self.purpose,
             expected: self.expected,

@@ -1,5 +1,8 @@
 //! An established connection, and the task that writes its requests and reads its responses.
 //!
+//! A [`Link`](super::Link) sends many *calls* over one connection at once. Each caller puts its numbered request into
+//! a queue, as a *frame*, and waits. The task writes the frames, and hands each response to the call with its number.
+//!
 //! The two directions end together. For example, the server closes the socket, so a read fails. The task then stops the
 //! writer, and fails all calls that still wait, with the error of that read as the reason.
 
@@ -25,8 +28,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 pub(super) struct Connection {
     /// The requests to be written. It is closed when the connection is lost.
     pub(super) queue: mpsc::Sender<Outgoing>,
-    /// Writes the queued requests to the socket. It normally runs in the connection's task, but a call can also run it
-    /// on the call's own thread ([`Writer::write_now`]).
+    /// Holds the future that writes the queued requests to the socket. The connection's task normally polls that
+    /// future. But a call can poll it too ([`Writer::write_now`]), which saves waking the task.
     pub(super) writer: Arc<Writer>,
     pub(super) pending: Arc<PendingCalls>,
     /// The number of the next call.
@@ -34,8 +37,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the certificate
-    /// of the other end is no longer accepted.
+    /// Start the task of a new connection. The task ends when either direction fails, the link is dropped, or the
+    /// server's `certificate` is no longer accepted, as after a revocation. An unencrypted connection has `None`.
     pub(super) fn run(Wire { read, write }: Wire, certificate: Option<PeerCertificate>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
@@ -47,9 +50,11 @@ impl Connection {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending) => why,
-                // "This node" in the message is the server.
+                // The message is about the server, which is always a node: this process no longer accepts it.
                 why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };
+            // `Connection` shares the writer, so the end of this task would not drop it. Close its queue and its half
+            // of the socket explicitly. The next call sees the closed queue, and connects again.
             task_writer.close();
             task_pending.fail(why);
         });

@@ -1,7 +1,8 @@
-//! A link: the calling end of one connection.
+//! A link: the calling end of the connections to one address, one connection at a time.
 //!
-//! A link connects when it is first used, and again after its connection was lost. Each connection has a task, which
-//! writes the queued requests and reads the responses. For example, a mount starts a slow read as call 1, and then a
+//! A *call* is a request and the wait for its response. A link connects at its first call, and again after its
+//! connection was lost. Each connection has a task, which writes the queued requests and reads the responses. Calls are
+//! numbered, because responses arrive in any order. For example, a mount starts a slow read as call 1, and then a
 //! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that
 //! number.
 //!
@@ -38,20 +39,23 @@ use crate::identity::{AdmissionCheck, Identity, NodeId};
 use crate::message::{Message, NetError, Purpose};
 use state::{IN_FLIGHT_BYTES_MAX, LinkState};
 
-/// A link to one address for one purpose. Clones share the connection.
+/// A link to one address for one [`Purpose`], a kind of traffic such as heartbeats or log entries. Clones share the
+/// connection.
 #[derive(Clone)]
 pub struct Link {
     state: Arc<LinkState>,
 }
 
 impl Link {
-    /// A link that connects at its first call. `expected` is the node that must respond at this address; with `None`,
-    /// any node of the cluster may.
+    /// A link that connects at its first call. `own` is the identity of this process. `expected` is the node that must
+    /// respond at this address; with `None`, any node of the cluster may.
     pub fn new(own: Identity, address: SocketAddr, expected: Option<NodeId>, purpose: Purpose) -> Link {
         Link::with_admission(own, address, expected, purpose, None)
     }
 
-    /// A link between nodes. `admission` checks the peer, and is notified if the peer rejects this process.
+    /// A link between nodes. Nodes check each other, because a node that was removed, or has lost its disk, must not
+    /// vote again. `admission` decides whether the peer may take part in the cluster, and is notified if the peer
+    /// decides that this node may not.
     pub fn to_peer(
         own: Identity,
         address: SocketAddr,

@@ -1,8 +1,12 @@
 //! How a call queues its request.
 //!
-//! The call holds the lock of the connection throughout, so requests are written in the order in which the calls were
-//! started. Under that lock it waits for space among the bytes in flight, connects if necessary, takes the next call
-//! number, and hands its frame to the writer.
+//! A [`Link`](super::Link) sends many *calls*, requests that wait for responses, over one connection. A request is *in
+//! flight* from when it is queued until its call ends. The link limits the bytes in flight with the semaphore
+//! `in_flight`, which has one *permit* for each byte.
+//!
+//! A call locks the link's connection, waits for its permits, connects if necessary, takes the next call number, and
+//! queues its request as a *frame* for the socket. The call holds the lock throughout, and the lock is fair. So
+//! requests are written in the order in which the calls were started.
 
 use std::sync::Arc;
 
@@ -31,6 +35,7 @@ impl LinkState {
             let attempt = connecting.await.map_err(|task_error| broken(task_error.to_string()))?;
             guard = attempt?;
         }
+        // The guard always holds a connection by now, because a failed attempt has returned above.
         let Some(connection) = &mut *guard else { return Err(broken("no connection".into())) };
 
         // Register the call before its request is sent, so that the response finds it.
@@ -41,14 +46,14 @@ impl LinkState {
         let call = QueuedCall { number, response, pending, admission: self.admission.clone(), _permit: permit };
 
         let frame = Frame { direction: Direction::Request, call: number, message };
-        // The frame carries no permit: `call` holds it, because the bytes count as in flight until the response
-        // arrives.
+        // Permits in `Outgoing` would be released as soon as the frame is written. But the bytes count as in flight
+        // until the call ends, so `call` holds the permits instead.
         let outgoing = Outgoing { frame, permits: Vec::new() };
         let slot = connection.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
 
-        // If all permits in use are this call's, no other call is in flight. Then write the request on this thread,
-        // which saves waking the connection's task. Otherwise more requests may follow at once, and that task writes
-        // them together.
+        // If all permits in use are this call's, no other call is in flight. Then `write_now` runs the closure that
+        // queues the frame, and writes the frame on this thread, which saves waking the connection's task. Otherwise
+        // more requests may follow at once, and that task writes them together.
         let is_only_call = self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX;
         if is_only_call {
             connection.writer.write_now(|| slot.send(outgoing));

@@ -1,7 +1,10 @@
 //! What the clones of a link share, including its failed connection attempts.
 //!
-//! A link remembers failures so that calls do not repeat an attempt in vain. For example, three calls wait while a
-//! fourth connects to a host that is down. When that attempt times out, all four fail with its error.
+//! A [`Link`](super::Link) sends *calls*, requests that wait for responses, to one address. The calls take turns at
+//! the lock of [`LinkState::connection`], and a call that finds no connection there attempts to connect.
+//!
+//! A link remembers failures so that calls do not repeat an attempt in vain. For example, three calls wait for the lock
+//! while a fourth connects to a host that is down. When that attempt times out, all four fail with its error.
 
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keelfs_base::telemetry::repeated::Repeated;
@@ -23,7 +26,8 @@ pub(super) const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-// A request above the limit would wait forever. The limit even leaves room for two of the largest requests at once.
+// A request larger than `IN_FLIGHT_BYTES_MAX` would wait for space forever. That limit even leaves room for two of the
+// largest requests at once.
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 2 * (FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX));
 
 /// What the clones of a link share.
@@ -65,8 +69,8 @@ impl LinkState {
     /// two such cases:
     ///
     /// * The pause after a refused handshake has not ended.
-    /// * An attempt has failed while this call waited for the lock, so the count of failures is no longer
-    ///   `count_before`. If each waiting call made its own attempt, they would time out one after the other.
+    /// * An attempt has failed while this call waited for the lock of `connection`. If each waiting call made its own
+    ///   attempt, they would time out one after the other. `count_before` is [`Failures::count`] from before that wait.
     pub(super) fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
         let failures = self.failures.lock();
         let must_pause = failures.retry_at.is_some_and(|at| Instant::now() < at);
