@@ -1,7 +1,11 @@
 //! Walks through the directories of a backup, depth first, and writes each into the archive.
 //!
 //! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
-//! then the subdirectories of that page. An *increment* contains only what has changed since an earlier backup.
+//! then the subdirectories of that page. Each name that is written becomes one *member* of the archive.
+//!
+//! An [*increment*](super::increment) contains only what has changed after the log index `since`, that of an earlier
+//! backup. It also contains everything below a directory that was moved after that index: the inodes there may be
+//! unchanged, but the earlier backup has them at other paths.
 
 use super::read_ahead::{in_task, prefetch};
 use super::walk::{Error, FirstName, Walk, is_socket, join, member};
@@ -73,8 +77,10 @@ impl Walk<'_, '_> {
         let is_top = path.is_empty();
         let mut belongs_to_backup = saves_all || is_top || self.has_changed(&found);
 
-        // In an increment, a directory lists its names. An unchanged directory is written too if one of its files is.
-        // When tar extracts that file, the directory's modification time changes, and this member lets tar set it back.
+        // In an increment, the member of a directory lists all its names, so that a restore can delete the others.
+        //
+        // An unchanged directory is written too if one of its files is. When tar extracts that file, the directory's
+        // modification time changes, and the directory's member lets tar set the time back.
         let mut names = None;
         if self.since.is_some() {
             let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;

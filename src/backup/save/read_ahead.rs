@@ -1,4 +1,7 @@
 //! Reads the attributes and the contents of small files ahead, while a backup still writes earlier files.
+//!
+//! A [backup](super) writes one file after the other into its archive. If it also read them one by one from a cluster,
+//! it would wait for several round trips for each file, however small. So it reads many files at a time.
 
 use crate::archive::Segment;
 use crate::backup::source::Source;
@@ -18,7 +21,8 @@ pub(super) struct Prefetched {
     pub(super) target: Bytes,
     /// The content of a small file without holes.
     pub(super) content: Option<Bytes>,
-    /// Set if the file is damaged on the disk of a stopped node: the ranges of the file that can still be read.
+    /// The ranges that can still be read, if the file is damaged. That is set only if the backup reads the disk of a
+    /// stopped node, which cannot repair the data from other nodes.
     pub(super) intact_parts: Option<Vec<Segment>>,
 }
 
@@ -43,9 +47,10 @@ pub(super) async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<
 
 /// Run a read in a task of its own, so that it makes progress while the caller does other work.
 ///
-/// A buffered stream polls its futures only while the caller waits for the next item. So without tasks, the reads ahead
-/// would stand still while a large file is written. They would miss their deadlines. They would also keep their places
-/// among the requests in flight on the connection, and the reads of the large file would wait for these places.
+/// The callers keep their reads ahead in a buffered stream, which polls its futures only while the caller waits for the
+/// next item. So without tasks, these reads would stand still while a large file is written, and their requests would
+/// time out. A connection also allows only so many requests in flight. The stalled reads would keep their places among
+/// these requests, and the reads of the large file would wait for a place.
 pub(in crate::backup) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
     AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }

@@ -1,5 +1,8 @@
 //! The state and the results of a walk that writes a tree into a tar archive. Each name becomes one *member* of the
 //! archive.
+//!
+//! A [backup](super) reads the tree from a cluster, or from the disk of a stopped node. It is either full, or an
+//! *increment*, which contains only what has changed since an earlier backup.
 
 use crate::archive::{Member, MemberKind, Writer};
 use crate::backup::nightly::record::is_record;
@@ -15,7 +18,7 @@ use std::io;
 pub struct Omitted {
     /// The number of sockets. An archive cannot contain them.
     pub sockets: u64,
-    /// The files whose data is damaged on the disk of a stopped node.
+    /// The files whose data is damaged on the disk of a stopped node, which cannot repair the data from other nodes.
     pub damaged: Vec<TreePath>,
 }
 
@@ -39,7 +42,7 @@ impl From<io::Error> for Error {
 pub(super) struct Walk<'a, 'w> {
     pub(super) source: &'a Source,
     pub(super) writer: &'a mut Writer<'w>,
-    /// For an increment: the log entry of the backup before it.
+    /// For an increment: the log index at which the earlier backup has saved the tree. `None`: a full backup.
     pub(super) since: Option<LogIndex>,
     /// The first name of each file with hard links that the walk has found so far.
     pub(super) first_names: HashMap<Ino, FirstName>,

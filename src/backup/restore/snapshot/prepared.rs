@@ -1,7 +1,7 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 //!
 //! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
-//! copy.
+//! copy. The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
 use crate::backup::restore::effects::{
     ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement,
@@ -11,7 +11,8 @@ use crate::backup::restore::staging::Plan;
 use crate::client::{Client, Error, Existing, OptionNames, Result, TreePath};
 use crate::fs::*;
 
-/// A restore of the missing names leaves out those that would damage a database. Warnings list at most so many of them.
+/// A missing name is left out if it would damage a database, as an old `app.db-wal` beside a newer `app.db` would.
+/// Warnings list at most so many of these names.
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
 /// A restore that has passed its checks, and has changed nothing yet.
@@ -28,7 +29,7 @@ pub struct Restore {
     /// What is at the target now.
     pub(super) found: Option<Attributes>,
     pub(super) existing: Existing,
-    /// All names at and below the source.
+    /// All names at and below the source, by their paths from the source, such as `a/b`. The source has the empty path.
     pub(super) names: PathMap<Attributes>,
     /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
     pub(super) plan: Option<Plan>,
@@ -43,7 +44,8 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// What the user must know of the result.
+    /// What the user must know of the result. The advice names `options` as the user knows them: as flags of the
+    /// command line, or as methods of the library.
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Some(journal) = &self.journal

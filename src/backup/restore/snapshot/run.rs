@@ -4,6 +4,8 @@
 //! For example, the restore of the file `/notes` creates `/.keelfs-copy-…`, gives it the data and the attributes of the
 //! old file, and renames it. A directory is built like the tree of an archive: [`Staging`] manages the hidden
 //! directory, and an [`Upload`] fills it.
+//!
+//! The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
 use super::prepared::Restore;
 use crate::backup::restore::effects::ChangeDetector;
@@ -79,6 +81,7 @@ impl Restore {
         // The first name of each file that has several. The other names become links to it.
         let mut first_names = HashMap::<Ino, &[u8]>::new();
         for (done, (path, source)) in (1..).zip(names) {
+            // There is one description for each name, in the same order, so the stream does not end early.
             let Some(description) = descriptions.next().await else { break };
             let (node, metadata) =
                 description.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
@@ -108,7 +111,8 @@ impl Restore {
         if self.target_equals_source().await? {
             return Ok(());
         }
-        // The restore steps below need no newer format than snapshots do, so a cluster with a snapshot knows them.
+        // Nodes of early releases lack the commands for restores, the `RestoreStep`s. But these commands need no newer
+        // format than snapshots do, so a cluster with a snapshot knows them.
         let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
         if let Some(ino) = self.live_link(&self.source) {
@@ -124,6 +128,7 @@ impl Restore {
         let fill_and_rename = async {
             // The restore steps call the hidden inode `inner`. They rename it from `name` to `to`, within `directory`.
             let inner = made.ino;
+            // The copy must not keep an expiry or access lists that it has inherited from the target's directory.
             steps.disinherit(&made).await?;
             steps.share(&self.source, inner).await?;
             metadata.apply(&steps, inner).await?;

@@ -1,8 +1,9 @@
 //! Cleans up after a restore. The tree was built in a hidden directory, and one command was to *publish* it: to make it
 //! visible at the *target*, the path that is restored.
 //!
-//! * After a success, the hidden directory has either become the target by a rename, or has the target's old entries
-//!   and is deleted. Failures now only cause warnings.
+//! * After a success, failures only cause warnings. If the target did not exist, the hidden directory has become the
+//!   target by a *rename*. Otherwise the hidden directory is inside the target, and the two have *exchanged* entries.
+//!   The hidden directory then has the entries that were replaced, and is deleted.
 //! * After a failure, the hidden directory has the unfinished tree, and is deleted. The error says whether the target
 //!   has changed, and how to delete what is left.
 
@@ -21,14 +22,15 @@ const SILENT_TIME: Duration = Duration::from_secs(1);
 
 impl Staging {
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
-    /// target the time and the expiry of the saved directory. A failure here no longer fails the restore.
+    /// target the time and the expiry of the saved directory, which are in `top`.
     pub(super) async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
             // After a rename, the hidden directory is the target, and lacks only its expiry.
             return self.set_expiry(self.ino(), top.expiry).await;
         };
         if self.only_adds() {
-            // The target keeps all its attributes, and nothing was replaced. Only the hidden directory must go.
+            // Only missing names were added (`--missing`). The target keeps all its attributes, and nothing was
+            // replaced. Only the hidden directory must go.
             return self.remove_old().await;
         }
 
@@ -51,7 +53,10 @@ impl Staging {
     }
 
     /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
-    /// now. Without restore steps, the exchange could not replace the quota, so that is done here.
+    /// now.
+    ///
+    /// If some nodes run a release without the commands for restores, the [`RestoreStep`]s, an ordinary command has
+    /// published the tree. That command cannot replace the quota, so that is done here.
     async fn finish_quota(&self, old: Quota, saved: Quota, keeps_quota: bool) {
         // If the archive of another program has no quota, that says nothing about the saved directory.
         let is_saved_known = self.plan.is_backup || saved.is_limited();

@@ -1,5 +1,8 @@
-//! Takes a restore from its upload to its end: waits until the hidden directory is filled, publishes the tree, and
-//! cleans up.
+//! Takes a restore from its upload to its end.
+//!
+//! Programs must never see a half-restored tree. So the tree is [uploaded into a hidden directory](super), and one
+//! command then *publishes* it: makes it visible at the *target*, the path that is restored. This file waits for the
+//! upload, publishes the tree, and cleans up after a success or a failure.
 
 use super::hidden::Staging;
 use super::publish::Unpublished;
@@ -18,9 +21,9 @@ pub trait Observer: Send {
 impl Staging {
     /// Wait until `load` has filled the hidden directory, publish the tree, and clean up.
     ///
-    /// `load` yields the number of restored names, which is returned, and the quota, expiry and time of the saved
-    /// directory. If the user interrupts `load`, the hidden directory is deleted. A second interruption ends that
-    /// deletion.
+    /// `load` is the upload. It yields the number of restored names, which is returned, and the [`Top`]: the quota,
+    /// expiry and time of the saved directory. If the user interrupts `load`, the hidden directory is deleted. A second
+    /// interruption ends that deletion.
     pub async fn complete(
         &self,
         load: impl Future<Output = Result<(u64, Top), Error>>,
@@ -49,8 +52,9 @@ impl Staging {
         }
     }
 
-    /// Fail if a database runs in a target that is to be replaced. The callers have checked this before the upload too,
-    /// but an upload can take hours.
+    /// Fail if a database runs in a target that is to be replaced, because the database would write its cached pages
+    /// into the restored files. The subcommand or the library has checked this before the upload too, but an upload can
+    /// take hours.
     async fn check_databases(&self) -> Result<(), Error> {
         if self.existing != Existing::Replace || self.plan.is_forced {
             return Ok(());

@@ -1,7 +1,11 @@
 //! Creates the hidden directory of a restore, and begins the upload into it.
 //!
+//! Programs must never see a half-restored tree. So the tree is [uploaded into a hidden directory](super), and one
+//! command then *publishes* it at the *target*, the path that is restored. If the target does not exist, the hidden
+//! directory is *renamed* to it. Otherwise the hidden directory is inside the target, and the two *exchange* entries.
+//!
 //! The creation also shows whether all nodes know the commands for restores, the [`RestoreStep`]s. The upload is told
-//! how much the *target*, the path that is restored, can take. So a tree that is too large fails early.
+//! how much the target can take, so that a tree that is too large fails early.
 
 use super::plan::{Placement, Plan};
 use crate::backup::restore::steps::StepSender;
@@ -60,8 +64,7 @@ impl Staging {
         Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
     }
 
-    /// The inode of the hidden directory. The publishing commands call it `inner`: it is the entry `name` of their
-    /// `directory`.
+    /// The inode of the hidden directory. The publishing commands have this inode in their field `inner`.
     pub(super) fn ino(&self) -> Ino {
         self.hidden.attributes.ino
     }
@@ -112,8 +115,8 @@ async fn make_hidden(steps: &StepSender, location: &Location) -> Result<Attribut
 
 /// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded.
 ///
-/// The check sends an exchange with `free_name`, which does not exist, so the command is refused in any case. The
-/// reason for the refusal tells whether the nodes know the command.
+/// The check sends an exchange that names `free_name` as the hidden directory. No entry has that name yet, so the
+/// command is refused in any case. The reason for the refusal tells whether the nodes know the command.
 async fn check_exchange(steps: &StepSender, plan: &Plan, free_name: &Name) -> Result<(), Error> {
     let Plan { path, placement: Placement::Exchange { .. }, parent, .. } = plan else { return Ok(()) };
     let trial = Command::ExchangeEntries { directory: parent.ino, name: free_name.clone(), inner: parent.ino };

@@ -1,8 +1,9 @@
 //! Looks at the *target* of a restore, the path that the user has named, before anything is changed.
 //!
-//! The restored tree is built in a hidden directory, and the plan says where. For example, if `/app` does not exist,
+//! Programs must never see a half-restored tree. So the tree is [built in a hidden directory](super), and one command
+//! then *publishes* it at the target. The plan says where that directory goes. For example, if `/app` does not exist,
 //! the hidden directory is created in `/`, and later renamed. If `/app` is a directory, the hidden directory is created
-//! inside it, and the two later exchange their entries.
+//! inside it, and the two later *exchange* their entries: all of them, or in a *merge* only those that differ.
 
 use crate::backup::restore::upload::SavedAttributes;
 use crate::client::{Client, Error, ErrorKind, TreePath};
@@ -24,7 +25,8 @@ pub struct Plan {
     /// Whether the tree comes from a backup of keelfs or from a snapshot. These record the quota and the expiry of the
     /// saved directory, which replace those of the target. The archive of another program usually records neither.
     pub(super) is_backup: bool,
-    /// Whether the restore goes on although a database runs in the target.
+    /// Whether the restore goes on although a database runs in the target. It is false in a new plan, and the caller
+    /// sets it for `--force`.
     pub is_forced: bool,
 }
 
@@ -105,9 +107,9 @@ impl Plan {
         })
     }
 
-    /// The lowest directory whose present quota, if it has one, will apply to the restored tree. That is the target if
-    /// it keeps its quota, and otherwise the directory above the target. `None`: the target is the root and gets a new
-    /// quota, so no present quota will apply.
+    /// The directory at which to ask for the room in the quotas. A quota limits all that is below its directory, but
+    /// the restore may replace the target's own quota. So this is the target if it keeps its quota, and otherwise the
+    /// directory above the target. `None`: the target is the root and gets a new quota, so no present quota will apply.
     async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
         let replaces_quota = matches!(self.placement, Placement::Exchange { keeps_quota: false, .. });
         if !replaces_quota {
@@ -137,8 +139,8 @@ impl Plan {
 pub(super) async fn read_attributes(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
     let xattrs = match client.ask(ask::details(found.ino)).await {
         Ok(details) => details.xattrs,
-        // A node that lacks this query cannot exchange directories either. Continue, so that `check_exchange` fails the
-        // restore with an explanation.
+        // A node that lacks this query cannot exchange directories either. Continue, so that `Staging::create` finds
+        // that out, and fails the restore with advice to upgrade.
         Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
         Err(failure) => return Err(failure),
     };

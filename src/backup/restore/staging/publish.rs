@@ -1,9 +1,13 @@
-//! *Publishes* the tree in the hidden directory: one command makes it visible at the *target*, the path that is
-//! restored.
+//! *Publishes* a restored tree. So that programs never see a part of it, the tree was [built in a hidden
+//! directory](super). Now one command makes it visible at the *target*, the path that is restored.
 //!
 //! * If the target does not exist, the hidden directory is *renamed* to it.
 //! * Otherwise the hidden directory is inside the target. A *merge* swaps only those entries of the two that differ, at
 //!   any depth. If the target is empty, or the nodes refuse the merge, an *exchange* swaps all entries.
+//! * A restore with `--missing` *only adds* the names that an existing target lacks. That is always a merge.
+//!
+//! These commands are [`RestoreStep`]s. They identify the hidden directory by its parent `directory`, its `name` there,
+//! and its inode `inner`. If some nodes run a release without restore steps, ordinary commands rename or exchange.
 //!
 //! If the command gets no reply, it is unknown whether the target has changed.
 
@@ -77,6 +81,7 @@ impl Staging {
         }
     }
 
+    /// Give the hidden directory the saved `quota`, and then the target's name, `to`.
     async fn rename(&self, to: &Name, quota: Quota) -> Result<(), Failure> {
         let directory = self.plan.parent.ino;
         let name = self.hidden.name.clone();

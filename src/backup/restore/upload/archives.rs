@@ -1,8 +1,12 @@
 //! Takes the items of the archives one by one, and finishes the uploaded tree after the last archive.
 //!
-//! Only then do the directories get their attributes: earlier, new entries would inherit from them, and change their
-//! times. The deadlines come last of all, because nothing may expire during the upload. These are the [rules](super) 4
-//! and 5.
+//! An [upload](super) builds a restored tree below a hidden directory, which later becomes visible at the *target* of
+//! the restore. The upload may read several archives: a full backup, and then its incremental backups. An archive has a
+//! *member* for each name. The commands for the members are sent by *tasks*, many of which run at a time.
+//!
+//! The directories get their attributes only after the last archive. If they had them earlier, new entries would
+//! inherit from them, and change their times. The deadlines of expiring inodes are set last of all, because nothing may
+//! expire during the upload.
 
 use super::attributes::{SavedAttributes, Top, invalid};
 use super::names::IfFile;
@@ -21,11 +25,13 @@ impl Upload {
             Item::Data { offset, bytes } => return self.write(offset, bytes).await,
             Item::Member(member, data) => (member, data),
         };
+        // A new member begins, so the data of the previous one is complete.
         self.close_file().await?;
         let node = match &member.kind {
             MemberKind::Directory { names } => {
                 let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
                 self.directories[directory].metadata = SavedAttributes::of(&member);
+                // In an incremental backup, a directory lists all its `names`. Its other entries have been deleted.
                 return self.remove_unlisted(directory, names.as_deref()).await;
             }
             MemberKind::Link { to } => return self.link(&member.path, to).await,
@@ -44,7 +50,7 @@ impl Upload {
         self.tasks.wait_for_all().await
     }
 
-    /// After the last archive: give the directories their attributes, and then set all deadlines (rules 4 and 5).
+    /// After the last archive: give the directories their attributes, and then set all deadlines.
     pub async fn finish(mut self) -> Result<Top, Failed> {
         let top = self.take_top()?;
         let deadlines = self.finish_directories().await?;
@@ -53,6 +59,7 @@ impl Upload {
         for (ino, expiry) in deadlines {
             let steps = self.steps.clone();
             let task = async move { steps.submit(Command::SetExpiry { ino, expiry }).await };
+            // The task has no path to show in errors, and holds 0 bytes of data.
             self.tasks.start(Vec::new(), 0, task).await?;
         }
         self.tasks.wait_for_all().await?;
@@ -66,6 +73,7 @@ impl Upload {
     /// the target, and removing it from there changes the target's time.
     fn take_top(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
+        // An error names the path within the archive, which is empty for the top directory.
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
         let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
         xattrs

@@ -1,8 +1,13 @@
 //! Creates the *files* of an upload, which are all inodes but directories, and their hard links.
 //!
+//! An [upload](super) builds a restored tree, from archives or from a snapshot. It enters each file and name in memory
+//! at once, and starts a *task* that sends the commands to the cluster. Many tasks run at a time. So a file is known by
+//! its position in `Upload::files`, and its inode number is a [`Created`]: a cell that the creating task sets, and for
+//! which the other tasks wait. A new name may replace an earlier file, which the task first unlinks (`make_free`).
+//!
 //! A small file of an archive is created together with its data. The data of a larger one follows in pieces, and the
 //! file is *open* meanwhile: each piece gets a task, and a last task sets the attributes. A file of a snapshot shares
-//! the snapshot's data instead. The numbered [rules](super) order the tasks.
+//! the snapshot's data instead.
 
 use super::attributes::{SavedAttributes, invalid};
 use super::names::IfFile;
@@ -47,8 +52,9 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
-            // The saved deadline comes last (rule 5). Until then, `make_expiring` gives the file a deadline a year
-            // away, so that a snapshot that is taken meanwhile leaves the file out, like any file that expires.
+            // Nothing may expire during the upload, so the saved deadline is set only at its end. Until then,
+            // `make_expiring` gives the file a deadline a year away, so that a snapshot that is taken meanwhile leaves
+            // the file out, like any file that expires.
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
@@ -84,9 +90,11 @@ impl Upload {
         Ok(())
     }
 
-    /// Add a copy of the inode `source` of a snapshot. The copy shares the data of the source. Unlike a write, sharing
-    /// keeps the modification time, so the copy gets its times at its creation, despite rule 2. Snapshots leave out the
-    /// files that expire, so a copied file needs no deadline.
+    /// Add a copy of the inode `source` of a snapshot. For a directory, this only creates the directory, and remembers
+    /// `metadata` for the end of the upload.
+    ///
+    /// The copy of a file shares the data of the source. Unlike a write, sharing keeps the modification time, so the
+    /// copy can get its times at its creation. Snapshots leave out the files that expire, so a copy needs no deadline.
     pub async fn share(
         &mut self,
         path: Vec<u8>,
