@@ -1,4 +1,9 @@
 //! The requests of a [`Remote`] that go to the node at one given address, and to no other.
+//!
+//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Its creator
+//! may know the id of the cluster, which is then the *expected* one. Otherwise the addresses may lead to nodes of
+//! several clusters, and the `Remote` *chooses* one of these clusters. A request through `only(address)` is refused by
+//! a node outside the chosen cluster. A request through `initial_client` ignores that choice.
 
 use super::connection::Remote;
 use crate::fs::LogIndex;
@@ -58,9 +63,10 @@ impl Remote {
         self.only(member).ok()?.reaches(newcomer, token, deadline).await
     }
 
-    /// Start a scrub of the node, and return its number.
+    /// Have the node start a *scrub*, a check of the data on its disk. Returns the number of the scrub.
     pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
-        // The caller may have used up the time limit, waiting for a node that is behind. So the limit begins anew.
+        // The caller may have used up the subcommand's time limit, waiting for a node that is behind. So this request
+        // gets the whole `timeout` again.
         let started = self.only(address)?.scrub(repair, Instant::now() + self.timeout).await;
         started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
     }

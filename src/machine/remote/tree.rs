@@ -1,4 +1,8 @@
 //! Access to the files of a cluster through a [`Remote`], and the sessions that this needs.
+//!
+//! A `Remote` is a subcommand's [connection to a cluster](super). To change files or to hold locks, the subcommand
+//! also needs a *session*, its registration with the cluster. `keelfs sessions` shows each session with a *label*,
+//! which tells the administrator what the session is for.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::client::{self, TreePath};
@@ -57,6 +61,7 @@ impl Remote {
     /// may fail at any moment, so the client first learns the addresses of all members.
     pub async fn with_all_nodes<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
         self.check_access().await?;
+        // Learning the members is optional, so it gets only a short time. If it fails, the client keeps its addresses.
         self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
         self.with_tree(work).await
     }

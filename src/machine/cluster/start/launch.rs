@@ -1,6 +1,7 @@
 //! Starts the processes of a cluster on this machine: first the nodes, and the mounts once the nodes know a leader.
 //!
-//! A start skips what runs already, so it can be repeated after a failure.
+//! A start skips what runs already, so it can be repeated after a failure. A node counts as running if [`server`] finds
+//! its process.
 
 use super::mount_points::{check_mount_point, prepare_mount};
 use super::readiness::{StartedProcess, serves_mount, unready_mounts, unready_nodes, wait_for};
@@ -38,7 +39,8 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
 
 fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
     let stopped: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
-    // Another process may have taken a port while its node was stopped. The texts are advice for the error message.
+    // Another process may have taken a port while its node was stopped. Besides its main port, a node may have one for
+    // the gateway of the cs733 protocol, and one for metrics. The texts are advice for the error message.
     for node in &stopped {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
         if let Some(address) = node.cs733 {

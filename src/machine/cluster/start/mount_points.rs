@@ -21,8 +21,8 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
         if wanted.get(&node.id) == Some(path) {
             continue;
         }
-        // `Found::Ours` is any keelfs mount, and a foreign one is that of another cluster or a user. Only a mount of
-        // this cluster must be stopped first.
+        // Only a mount of this cluster must be stopped first. `Found::Ours` says only that the file system is keelfs,
+        // so `is_foreign_mount` must rule out a keelfs mount that another cluster or a user has made.
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `{}` first",
@@ -67,8 +67,8 @@ pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
     }
 }
 
-/// Creates the mount point if it is missing, checks that it can be used, and warns of the files that the mount will
-/// hide.
+/// Creates the mount point if it is missing, checks that it can be used, and removes a dead keelfs mount from it. Warns
+/// of the files that the new mount will hide.
 pub(super) fn prepare_mount(path: &Path) -> ExitResult {
     if points::found(path) == Found::Nothing {
         fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;

@@ -29,8 +29,8 @@ pub(super) struct StartedProcess {
     pub(super) log_from: u64,
 }
 
-/// Wait until `unready`, which describes what is still missing, returns nothing. Fails if a started process ends, or at
-/// the deadline.
+/// Wait until `unready` returns nothing. It gets a fresh status report of each node, and describes what is still
+/// missing. Fails if a started process ends, or at the deadline.
 pub(super) fn wait_for(
     cluster: &ClusterDir,
     starting: &mut [StartedProcess],
@@ -115,7 +115,8 @@ fn timed_out(starting: &[StartedProcess], waiting_for: &[String]) -> ExitError {
     ExitError::new(Exit::Unavailable, format!("the cluster was not ready in time (--timeout): {reasons}{quoted}"))
 }
 
-/// Whether this cluster's mount at this path has a running process, and is mounted.
+/// Whether this cluster has a running mount process for this path, and the kernel lists a keelfs mount there
+/// (`Found::Ours`).
 pub(super) fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
     mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
 }

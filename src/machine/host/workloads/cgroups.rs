@@ -1,5 +1,8 @@
 //! Reads cgroup v2, and decides which cgroups are *workloads*: containers and listed services.
 //!
+//! When a process has lost a lock or its mount, keelfs [ends the whole container or service](super), so that it can
+//! start afresh. Its cgroup shows which processes belong to it.
+//!
 //! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
 //! A *listed service* is the cgroup of a service that the administrator has named in `/etc/keelfs/containers`, without
 //! the containers inside it.
@@ -76,6 +79,7 @@ pub(super) fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Pat
 /// its template, `web@.service`.
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     let Some(name) = unit.strip_suffix(".service") else { return false };
+    // Container engines, services that hold logins, and the services of keelfs are never killed, even if listed.
     if containers::must_keep_running(unit) {
         return false;
     }

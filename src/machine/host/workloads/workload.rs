@@ -1,8 +1,9 @@
 //! A *workload* is a container, or a service that is listed in `/etc/keelfs/containers`. Its processes are those of one
 //! cgroup, so keelfs can find them all, and kill them together.
 //!
-//! Workloads may be killed, so these never count as workloads: a login, a container engine, and a cgroup that contains
-//! process 1, this process, a node, a mount, or a process outside our pid namespace.
+//! When a process has lost a lock or its mount, keelfs may [kill its whole workload](super), so that the workload can
+//! start afresh. So what must survive never counts as a workload: a login, a container engine, and a cgroup that
+//! contains process 1, this process, a node, a mount, or a process outside our pid namespace.
 
 use super::cgroups::{Hierarchy, WorkloadKind, classify, processes_below};
 use super::processes::{program_of, start_of};

@@ -1,5 +1,8 @@
 //! Decides which descendants of the guard belong to the command of `keelfs lock`.
 //!
+//! The [*guard*](super) is the process that starts the user's command, and waits for all processes of the command. If
+//! the lock is lost, the guard kills them. The *first process* is the one that the guard itself has started.
+//!
 //! An *orphan* is a process whose parent has ended. It becomes a child of the guard, and still belongs to the command.
 //! A *sid* is the id of a process session: see setsid(2).
 //!
@@ -10,6 +13,9 @@
 //! and then a signal ends the script. That program still belongs to the command. So when the command gets a signal, or
 //! its first process is ended by one, the guard *keeps* the sids of the command's processes: an orphan with a kept sid
 //! does not become a daemon.
+//!
+//! The signal may end the script before the guard learns of that signal. So the guard searches for daemons once a
+//! second, and an orphan is *confirmed* as a daemon only when two searches in a row have found it.
 
 use super::state::Guard;
 use crate::machine::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};

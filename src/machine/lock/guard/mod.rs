@@ -7,6 +7,11 @@
 //! orphans become its children. It finds them in any process group or process session, and waits for them. The
 //! exception is a *daemon*, an orphan that has detached on purpose: the guard neither waits for it nor kills it.
 //!
+//! The command's *first process* is the one that the guard starts, here the shell. Its exit code is that of the
+//! command. A daemon is recognized by its *sid*, the id of its process session, which differs from the guard's. But if
+//! a signal has ended a process, its orphans have not detached on purpose. So after a signal, the guard *keeps* the
+//! sids of the command's processes, and an orphan with a kept sid is no daemon.
+//!
 //! | file | contents |
 //! |---|---|
 //! | `state` | what the guard knows about its command |
@@ -41,8 +46,9 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for a signal, before the guard checks its processes again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. If a
-/// signal has made the orphan, this delay lets the guard learn of the signal, and keep the orphan's sid, in time.
+/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. A
+/// signal may end the orphan's parent before the guard learns of that signal. The delay lets the guard catch up, and
+/// keep the orphan's sid, before the second search.
 const DAEMON_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 // Exit codes, as shells use them.
@@ -57,8 +63,8 @@ pub fn guard(words: &[OsString]) -> ExitResult {
     let deadline = Deadline::inherit().context(|| "cannot get the timer of `keelfs lock`".into())?;
     set_child_subreaper(Some(getpid())).context(|| "cannot adopt orphans".into())?;
 
-    // Without a terminal, the kernel kills the command when this pipe is closed (see `start`). So the pipe must stay
-    // open until the guard exits.
+    // The command must die if the guard dies. Without a terminal, `start` therefore has the kernel kill the command's
+    // process group when this pipe is closed. So the pipe must stay open until the guard exits.
     let terminal = File::open("/dev/tty").ok();
     let pipe = std::io::pipe().context(|| "cannot make a pipe".into())?;
     let killing_pipe = terminal.is_none().then_some(&pipe);
@@ -100,8 +106,9 @@ impl Guard {
             self.forward_end_request();
             self.continue_stopped();
 
-            // Check for awaited processes twice: if a process forks and ends while `/proc` is being read, one reading
-            // can miss both that process and its child.
+            // Once the first process has ended, the guard exits if at most daemons are left, which are not awaited.
+            // Check that twice: if a process forks and ends while `/proc` is being read, one reading can miss both that
+            // process and its child.
             if let Some(code) = self.exit_code
                 && (!has_children || (self.awaited().is_empty() && self.awaited().is_empty()))
             {

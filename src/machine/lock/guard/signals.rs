@@ -1,12 +1,18 @@
-//! The signals between the *holder*, which is `keelfs lock`, and its guard, and the system calls that block and await
-//! signals.
+//! The signals between `keelfs lock` and its guard, and the system calls that block and await signals.
+//!
+//! `keelfs lock` is the *holder* of a lock. Its child, the [*guard*](super), runs the user's *command*, and kills the
+//! command if the lock is lost. The guard installs no signal handlers: it blocks all signals, and takes them one by one
+//! with [`next_signal`].
 
 use rustix::process::Signal;
 use std::io::{Error, Result};
 use std::time::Duration;
 
-/// The signals that the holder passes on to the guard, and the guard to the command. The holder uses sigqueue(3), which
-/// attaches a value to the signal: 1 if the holder has got the signal from the terminal, and otherwise 0.
+/// The signals that the holder passes on to the guard, and the guard to the command.
+///
+/// A signal from the terminal, such as Ctrl-C, may have reached the command directly, which must not get it twice. So
+/// the holder uses sigqueue(3), which attaches a value to the signal: 1 if the holder has got the signal from the
+/// terminal, and otherwise 0.
 pub const PASSED: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signals with which a terminal stops a process group.
 pub const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];

@@ -1,4 +1,8 @@
 //! Reports the containers and services that do not work, in the log and for `keelfs status`.
+//!
+//! A dead mount or a lost lock can break a *subject*: a container or service that uses the mount. So every few seconds,
+//! the mount [*checks*](super) all subjects, and plans an action for each. A subject that must be started, stopped or
+//! killed is reported too, because only a later check can show that the action has helped.
 
 use super::memory::{Problem, Restarts};
 use super::rules::{Action, SubjectState};
@@ -13,11 +17,15 @@ impl Restarts<'_> {
         for (subject, action) in plan {
             match action {
                 Action::Nothing => {}
+                // The subject runs, but has only just started. In a crash loop, it runs briefly between its restarts.
+                // So if the previous check has reported that the subject is being restarted, that report stays.
                 Action::KeepReport => {
                     let known = self.problems.iter().filter(|known| known.restarting.as_ref() == Some(&subject.key));
                     problems.extend(known.cloned());
                 }
                 Action::Report | Action::Start | Action::Stop | Action::Kill => {
+                    // `Changing`: its engine or systemd is starting or stopping the subject. Note the subject's key, so
+                    // that `KeepReport` can find this problem in the next check.
                     let restarting = (subject.state == SubjectState::Changing).then(|| subject.key.clone());
                     problems.insert(Problem { restarting, text: subject.problem(*action) });
                 }

@@ -1,4 +1,7 @@
 //! Waits for the end of a mount that is being served, and then unmounts it, or leaves it dead.
+//!
+//! If the process of a FUSE mount ends without unmounting, the mount is *dead*: the kernel still lists it, and calls on
+//! it fail with `ENOTCONN`. That is intended in one case, which [`abandon`] explains.
 
 use crate::fuse::Mount;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
@@ -8,8 +11,10 @@ use crate::node::signals::Signals;
 use crate::proxy::Proxy;
 use parking_lot::Mutex;
 
-/// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster. Meanwhile, tell the cluster
-/// of fenced programs, and of the `findings` of the thread that restarts containers and services.
+/// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster.
+///
+/// Meanwhile, tell the cluster of fenced programs, and of the `findings`. Another thread restarts the containers and
+/// services that use the mount, and writes there which ones it has restarted, and which ones do not work.
 pub(super) async fn serve_until_end(
     mounted: Mount,
     proxy: Proxy,
@@ -46,6 +51,7 @@ async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
     let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
     proxy.close().await;
     let what = || format!("cannot unmount {}", path.display());
+    // The outer error is a panic or the cancellation of the blocking task, and the inner one is that of the unmount.
     unmounted.context(what)?.context(what)?;
     match proxy.write_behind_status().lost_changes {
         0 => Ok(()),

@@ -71,7 +71,8 @@ pub async fn serve(
     };
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
 
-    // A scoped certificate can make the mount read-only, and its paths begin at the certificate's directory.
+    // `Keys::limit` is the scope of a scoped certificate. The scope can make the mount read-only, and the mount's paths
+    // begin at the scope's directory.
     let scope = keys.as_ref().and_then(Keys::limit);
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
@@ -107,7 +108,8 @@ pub async fn serve(
     };
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
 
-    // Tell other processes what this mount shows, and warn if another mount shows the same files.
+    // Tell other processes what this mount shows, through a socket that exists as long as `_announced` does. Warn if
+    // another mount shows the same files.
     let directory = MountedDirectory::new(tree.cluster, &path_in_whole_tree, mounted.path());
     let _announced = directory.announce();
     if let Some(overlap) = directory.warning() {
@@ -119,7 +121,8 @@ pub async fn serve(
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
-    // A thread restarts the containers and services that a dead mount or a lost lock has broken.
+    // A thread restarts the containers and services that a dead mount or a lost lock has broken. There is no such
+    // thread for a mount in another namespace, whose path means another place for this process.
     let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
     serve_until_end(mounted, tree.proxy, &findings, signals).await
 }

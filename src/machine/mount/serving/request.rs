@@ -14,8 +14,10 @@ pub struct MountRequest<'a> {
     pub cluster: Option<Uuid>,
     /// The mount namespace, as for `mount -N`.
     pub namespace: Option<&'a str>,
-    /// Mount before the cluster has responded.
+    /// Mount before the cluster has responded. Programs then wait in the kernel for the cluster, instead of finding a
+    /// directory without a mount.
     pub at_once: bool,
-    /// Whether the parent waits for reports.
+    /// Whether the process that has started this one, such as the helper of mount(8), waits for reports: why there is
+    /// no mount yet, and finally that the mount exists.
     pub parent_waits: bool,
 }

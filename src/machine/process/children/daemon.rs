@@ -1,5 +1,8 @@
 //! Finds the running processes of nodes and mounts, signals them, and waits for their end.
 //!
+//! A [`Service`] here is no unit of systemd, but says which process is wanted: for example the node with a certain data
+//! directory, or any mount. The command line of a process shows which service it provides.
+//!
 //! When a process ends, the kernel may give its pid to another process. Two rules keep signals from reaching that one:
 //!
 //! * Pid files are written only for users, and never read.

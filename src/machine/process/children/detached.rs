@@ -1,4 +1,7 @@
 //! Starts a `keelfs` process that may outlive this one, and quotes the end of its log for an error message.
+//!
+//! For example, `keelfs cluster start` starts nodes and mounts, and then exits. These processes write their messages to
+//! log files. So if one fails to start, the user learns why only from the end of its log.
 
 use crate::client::KEYS_VARIABLE;
 use crate::machine::error::{Context, ExitResult};
@@ -40,7 +43,8 @@ fn append(log: &Path) -> std::io::Result<File> {
     OpenOptions::new().create(true).append(true).open(log)
 }
 
-/// The path of this program. If the file was replaced since the start, the new file is used.
+/// The path of this program. If an upgrade has replaced the file since the start, the kernel appends ` (deleted)` to
+/// the path. That suffix is removed, so that the path leads to the new file.
 fn own_program() -> std::io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     match program.as_os_str().as_bytes().strip_suffix(b" (deleted)") {

@@ -1,7 +1,11 @@
 //! Decides what has become of a *subject*, a container or service that uses the mount, if a check no longer finds it.
 //!
-//! Only the subject's *history* from earlier checks is left. For example, if its *engine*, Docker or Podman, has not
-//! answered, the state of a container is unknown. If its owner has deleted it, it is forgotten.
+//! A mount [checks](super) its subjects every few seconds, and saves a *history* of each. If the mount dies, it becomes
+//! the *former* mount, and a new one at the same path, the *live* mount, inherits the histories. The live mount must
+//! report the subjects that have vanished with the former one, but not those that their owners have deleted.
+//!
+//! Of a missing subject, only the history is left. For example, if a container's *engine*, Docker or Podman, has not
+//! answered, the state of the container is unknown. If its owner has deleted the container, it is forgotten.
 
 use super::known::{Discovery, Inventory, PendingStart};
 use crate::machine::host::engines::Engine;
@@ -22,6 +26,7 @@ impl Discovery<'_> {
                 continue;
             }
             let Some(state) = self.state_of_missing(key, *history, inventory, are_units_known) else { continue };
+            // The subject has neither processes, nor a description from an engine.
             let mut subject = Subject::new(key.clone(), state, None, None);
             if let Some(PendingStart { name, .. }) = self.pending_starts.get(key) {
                 subject.name = format!("the deleted container {name}");
@@ -38,14 +43,16 @@ impl Discovery<'_> {
         inventory: &Inventory,
         are_units_known: bool,
     ) -> Option<SubjectState> {
-        // A container that vanished with the former mount is missed for `SUCCESSOR_TIME`. The histories have no times,
-        // so that time counts from when the live mount became available.
+        // A container that vanished with the former mount is reported for `SUCCESSOR_TIME`. The histories have no
+        // times, so that time counts from `binds_back_at`: when the live mount stopped waiting for the bind mounts of
+        // /etc/fstab, and so became available to containers. `None`: the mount still waits.
         let is_mount_recent =
             self.binds_back_at.is_none_or(|back_at| since_boot().saturating_sub(back_at) < SUCCESSOR_TIME);
         match key {
             SubjectKey::Unit(_) => (!are_units_known).then_some(SubjectState::Unknown),
             SubjectKey::Container(engine, _) if !inventory.engines.contains(engine) => Some(SubjectState::Unknown),
-            // The container is paused, or has started or ended during this check.
+            // The engine lists the container, but the earlier steps of this check have not added it as a subject. So
+            // the container is paused, or has started or ended during this check.
             SubjectKey::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => {
                 Some(SubjectState::Unknown)
             }
@@ -56,9 +63,12 @@ impl Discovery<'_> {
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
-            // The remaining keys are those of containers that their engine does not start again, such as tasks of
-            // Swarm. Such a container may end at any time. One that ran on the former mount has inherited the history
-            // `Awaited`. So `Runs` shows that the container has not vanished with that mount, and it is forgotten.
+            // The remaining keys are those of containers that their engine does not start again. A successor is a new
+            // container, so the key is what the two have in common: the service of Swarm, or else the volumes.
+            //
+            // Such a container may end at any time, and is reported only if it has vanished with the former mount. When
+            // the live mount inherits the histories, it changes `Runs` to `Awaited`. So `Runs` shows that the container
+            // has run on the live mount, and the container is forgotten.
             _ if history == History::Runs => None,
             SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
             SubjectKey::SwarmService(service) => {
