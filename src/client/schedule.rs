@@ -1,4 +1,7 @@
 //! Schedules, by which the cluster takes and deletes snapshots itself.
+//!
+//! A change of a schedule can fail here, for invalid arguments, or in the cluster. `submit_snapshot_command` takes the
+//! command as a `Result`, and passes an error through. So each method names its action once, for both kinds of error.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
