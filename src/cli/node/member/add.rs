@@ -18,8 +18,10 @@ use serde_json::json;
 /// `keelfs member add`
 pub(super) async fn add(args: AddArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
+    // `becomes` is the role that the node gets once it has caught up. Without a `kind`, the node is a data node.
     let becomes = if args.learner { TargetRole::Learner } else { TargetRole::Voter };
     let role = NewRole { becomes, kind: args.witness.then_some(NodeKind::Witness) };
+    // `what` names the action in errors.
     let what = format!("add {}", args.address);
     let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), role, &what).await?;
     let nodes = addresses_except(&remote.roster().await?, node);
@@ -44,6 +46,8 @@ pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
     let roster = remote.roster().await?;
     let old = find_member(&roster, &args.member)?;
     let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
+    // `answers`: whether the old node has responded to the leader recently. It is `None` if the list of the members,
+    // the roster, does not come from the leader.
     if entry.answers == Some(true) && !args.yes {
         match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
             Some(true) => {}
@@ -73,6 +77,7 @@ pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
         // The new node is of the same kind as the old one.
         None
     };
+    // `Instead`: once the new node has caught up, it takes the place of the old node, which is removed.
     let role = NewRole { becomes: TargetRole::Instead(old), kind };
     let id = new_node(&remote, &local.data, args.name, &node_address, role, &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
