@@ -3,6 +3,10 @@
 //!
 //! A file with hard links is written under the first name that the walk finds, and its other names become links to that
 //! name.
+//!
+//! The walk reads ahead, so each file arrives as a [`Prefetched`]: with its metadata, and with its content if it is
+//! small and has no holes. If the backup reads the disk of a stopped node, a file may be *damaged*: only some of its
+//! ranges, the *intact parts*, can still be read.
 
 use super::read_ahead::{Prefetched, in_task};
 use super::walk::{Error, FirstName, Walk, member};
@@ -12,7 +16,7 @@ use crate::fs::{DirectoryEntry, FileKind, Ino};
 use crate::limits::NAME_BYTES_MAX;
 use futures_util::{StreamExt, stream};
 
-/// Larger files are read in pieces, so many at a time.
+/// A file whose content was not read ahead is read in pieces. So many pieces are requested at a time.
 const PIECES_AHEAD: usize = 8;
 /// The intact parts of a damaged file are saved under its name with this suffix, so that no program mistakes them for
 /// the complete file.
@@ -22,6 +26,7 @@ impl Walk<'_, '_> {
     /// Write the member for anything but a directory or a socket, and the data of a regular file.
     pub(super) async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
+        // Only a damaged file has a list of intact parts.
         if let Some(intact_parts) = &found.intact_parts {
             return self.write_damaged_file(path, &found, intact_parts).await;
         }
@@ -42,7 +47,7 @@ impl Walk<'_, '_> {
             FileKind::Fifo => MemberKind::Fifo,
             FileKind::CharDevice => MemberKind::CharDevice { rdev },
             FileKind::BlockDevice => MemberKind::BlockDevice { rdev },
-            // Only a regular file remains.
+            // Only a regular file remains. If it has holes, `segments` lists the ranges that have data.
             _ => {
                 let segments =
                     self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;

@@ -14,6 +14,9 @@
 //! * `moved/a`: it is written with its data, so a restore creates a new inode. `old/b` is then written too, as a link
 //!   to `moved/a`, or else it would keep the inode from the earlier archive.
 //!
+//! To tell these cases apart, `first_names` has the first name that the walk has found for each file with hard links,
+//! and whether that name was written.
+//!
 //! [`Details::moved`]: crate::fs::Details::moved
 
 use super::walk::{Walk, is_socket};
@@ -34,8 +37,8 @@ impl Walk<'_, '_> {
         self.since.is_none_or(|since| found.change > since)
     }
 
-    /// Whether the top directory or one above it was moved since the earlier backup. That backup may then have saved
-    /// another directory at the same path, so the increment must contain everything.
+    /// Whether `top`, the directory that is being saved, or a directory above it was moved since the earlier backup.
+    /// That backup may then have saved another directory at the same path, so the increment must contain everything.
     pub(super) async fn is_moved(&self, top: Ino) -> Result<bool, Failure> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;

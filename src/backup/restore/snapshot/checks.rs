@@ -3,6 +3,9 @@
 //!
 //! Most checks keep a restore from destroying more than the user intends. For example, an old `app.db` beside a newer
 //! journal `app.db-wal` would be a damaged database.
+//!
+//! In all checks, `live` is a client of the live tree, `existing` is the user's choice for a target that exists, and
+//! `options` has the names of the caller's options, such as `--to`, for the advice in errors.
 
 use crate::backup::restore::journals::{JournalNames, Journals};
 use crate::backup::restore::staging::Plan;
@@ -30,6 +33,7 @@ pub(super) fn check_directory(
     existing: Existing,
     options: &OptionNames,
 ) -> Result {
+    // `old_names` are the names that the target has now.
     let Some(first) = plan.old_names.first() else { return Ok(()) };
     // A user who restores `/app/data` to `/app` probably means "into `/app`", but would replace all of `/app`.
     let is_target_above_source = from != to && from.as_ref().starts_with(to);

@@ -1,4 +1,6 @@
 //! The restore from a snapshot for a program that uses the library: one call checks, logs the warnings, and restores.
+//!
+//! The command line takes the same steps, but has a user who reads the warnings, and who can interrupt the restore.
 
 use crate::backup::restore::databases::Databases;
 use crate::backup::restore::staging::Observer;
@@ -10,7 +12,8 @@ use std::path::Path;
 const METHODS: OptionNames =
     OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
 
-/// The observer for a program that uses the library: it never interrupts, and logs the warnings.
+/// A running restore gives its warnings to an [`Observer`], and asks it whether to stop. This observer has no user: it
+/// logs the warnings, and never interrupts.
 struct Unattended;
 
 impl Observer for Unattended {
@@ -28,21 +31,24 @@ impl Snapshot {
     /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be
     /// left.
     ///
-    /// An old journal is never put beside its database, nor an old database beside a newer journal. That is an error,
-    /// or with [`RestoreOptions::missing`], the file is left out. Replacing the files of a running database is an
-    /// error too, except with [`RestoreOptions::force`].
+    /// A database such as `app.db` and its *journal*, such as `app.db-wal`, must be from the same moment. So an old
+    /// journal is never put beside its database, nor an old database beside a newer journal. That is an error, or with
+    /// [`RestoreOptions::missing`], the file is left out. Replacing the files of a running database is an error too,
+    /// except with [`RestoreOptions::force`].
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
         let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
         if existing == Existing::Replace && !options.force {
+            // Fail if a database runs in the live tree at `to`. The error names the option that skips this check.
             let databases = Box::pin(Databases::at(&restore.live, &to)).await?;
             databases.check(&to, "RestoreOptions::force")?;
         }
         for warning in restore.warnings(&METHODS) {
             Unattended::warn(&warning);
         }
+        // The closure ignores the reports of progress.
         Box::pin(restore.run(options.force, &mut Unattended, |_| ())).await
     }
 }

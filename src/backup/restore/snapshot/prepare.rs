@@ -1,5 +1,9 @@
 //! Prepares the restore of a *source*, a file or directory in a snapshot, to a *target*, a path in the live tree. This
 //! makes all checks and lists the names to restore, but changes nothing.
+//!
+//! The user chooses what happens if the target exists ([`Existing`]): the restore fails, replaces the target, or keeps
+//! the target and adds only the missing names. A directory is built under a hidden name, and then made visible in one
+//! step. Its [`Plan`] says where the hidden directory goes, and which names the target has now.
 
 use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
 use super::prepared::Restore;
@@ -12,6 +16,7 @@ use crate::fs::*;
 
 impl Snapshot {
     /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
+    /// `options` has only the names of the caller's options, for the advice in errors.
     pub(crate) async fn prepare_restore(
         &self,
         from: &TreePath,
@@ -20,7 +25,8 @@ impl Snapshot {
         options: &OptionNames,
     ) -> Result<Restore> {
         let failed = |error: Error| error.during("restore", to);
-        // The snapshot's client resolves paths from the top of the snapshot. This copy resolves them in the live tree.
+        // The snapshot's client resolves paths from the top of the snapshot. The copy `live` resolves them in the live
+        // tree. It acts as the user root, so that it may set any owner.
         let mut live = self.client.as_root();
         live.root = Ino::ROOT;
         let origin = format!("{from} of the snapshot '{}'", self.name());
@@ -54,6 +60,8 @@ impl Snapshot {
             check_journals(&live, source, to, since, options).await.map_err(failed)?;
         }
 
+        // A database file may have a journal in the snapshot, such as `app.db-wal` beside `app.db`. The journal is not
+        // restored with the file, so the user must be warned.
         let mut journal = None;
         if source.kind == FileKind::File {
             let of_any_age = LogIndex(0);
@@ -67,8 +75,9 @@ impl Snapshot {
             missing = Some(Missing::of(&names, target).await.map_err(failed)?);
         }
 
-        // Programs may still use what is at the target now, or the inode that the source had in the live tree. `within`
-        // selects an inode with everything that is or was below it.
+        // A program that has a replaced or deleted file open does not see the restored one. To warn the user, the
+        // caller asks which mounts still use the files that this filter selects: what is at the target now, and the
+        // inode that the source had in the live tree. `within` selects an inode with all that is or was below it.
         let mut deleted_files_filter =
             plan.as_ref().map(|plan| plan.deleted_files_filter(is_return)).unwrap_or_default();
         if let Some(found) = found {

@@ -1,4 +1,8 @@
 //! The attributes that a backup or a snapshot has saved, and that the restored inodes get.
+//!
+//! An [*upload*](super) builds the restored tree below a hidden directory. One command then makes the tree visible at
+//! the *target*, the path to which the user restores. Each inode gets its [`SavedAttributes`] during the upload. Only a
+//! few attributes of the top directory, [`Top`], are kept for the target. A *member* is one name in a tar archive.
 
 use crate::archive::Member;
 use crate::backup::restore::steps::StepSender;
@@ -16,7 +20,10 @@ pub struct SavedAttributes {
     pub xattrs: Vec<(Bytes, Bytes)>,
 }
 
-/// Those attributes of the tree's top directory that the caller gives to the target when the tree becomes visible.
+/// The saved attributes of the top directory that the target gets when the tree becomes visible.
+///
+/// On the hidden directory, the expiry could take effect before the tree is visible. The modification time must be set
+/// last: the hidden directory may be inside the target, and removing it from there changes the target's time.
 pub struct Top {
     pub quota: Quota,
     pub expiry: Option<ExpiryChange>,
@@ -44,11 +51,13 @@ impl SavedAttributes {
         SavedAttributes { changes, xattrs: member.xattrs.clone() }
     }
 
-    /// The memory that the values of the extended attributes take.
+    /// The memory that the values of the extended attributes take. The upload limits the memory of its running tasks.
     pub(super) fn xattr_bytes(&self) -> usize {
         self.xattrs.iter().map(|(_, value)| value.len()).sum()
     }
 
+    /// Give these attributes to an inode. The owner comes first, because a change of the owner removes the extended
+    /// attribute with the file's capabilities.
     pub async fn apply(&self, steps: &StepSender, ino: Ino) -> Result<(), Failure> {
         steps.set_attributes(ino, self.changes).await?;
         steps.set_xattrs(ino, &self.xattrs).await

@@ -1,8 +1,11 @@
-//! Adds, replaces and removes the names of an upload, and creates its directories.
+//! Adds, replaces and removes the names of an [*upload*](super), which builds a restored tree below a hidden directory.
 //!
-//! A name is entered in memory at once, and a task creates it in the cluster later. For example, for the file `a/b`,
-//! the directory `a` is created if it is missing, and `b` is entered into it. If an earlier file has that name, the
-//! tasks on that file must end first. The caller gets a [`NewName`], with which its task unlinks the earlier file.
+//! Many commands are in flight at once. So a name is entered in memory first, and a task creates it in the cluster
+//! later. In memory, a file or a directory is known by its *position* in the upload's list of files or of directories.
+//!
+//! For example, for the file `a/b`, the directory `a` is created if it is missing, and `b` is entered into it. An
+//! earlier archive may have a file `a/b` too. The tasks on that file must then end first. The caller gets a
+//! [`NewName`], with which its task unlinks the earlier file.
 
 use super::attributes::SavedAttributes;
 use super::headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
@@ -92,10 +95,12 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
+            // The directory gets its attributes only after the last archive, and has no data.
             let made = steps.make(at, NewNode::Directory, AttributeChanges::default(), Bytes::new()).await?;
             let _ = ino.set(made.ino);
             Ok(())
         };
+        // The 0 is the number of bytes of data that the task keeps in memory.
         self.tasks.start(path.into(), 0, task).await?;
         Ok(directory)
     }
@@ -147,6 +152,7 @@ impl Upload {
         let deleted: Vec<_> =
             self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
         for (name, old) in deleted {
+            // This cannot fail, because `enter` admits only valid names.
             let Ok(name) = Name::new(&name) else { continue };
             let vacated = self.vacate(directory, name, Some(old)).await?;
             let steps = self.steps.clone();
@@ -156,7 +162,9 @@ impl Upload {
         Ok(())
     }
 
-    /// Subtract a new name from the headroom. The error says which limit it exceeds.
+    /// Subtract a new name from the *headroom*: how much more the upload may create, before the command that makes the
+    /// tree visible would be refused. That command must respect the quotas, and must fit the names of the top directory
+    /// into one log entry. The error says which limit the name exceeds.
     fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), &'static str> {
         let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
         if parent == TOP {

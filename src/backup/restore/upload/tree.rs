@@ -1,8 +1,11 @@
-//! What an upload remembers: all names and inodes that it has created below the hidden directory, or is creating.
+//! What an upload remembers: all names and inodes that it has created, or is creating.
 //!
-//! Paths are resolved only in this tree, and never in the cluster. An inode is entered here before its task has created
-//! it. So the tree refers to inodes by their positions in two lists, and learns their numbers later. The numbered
-//! [rules](super) order the tasks.
+//! An *upload* builds a restored tree below a hidden directory, which one command later makes visible. Each name in an
+//! archive becomes a *task* that sends its commands, and many tasks run at once. The parent module has the numbered
+//! [rules](super) that order the tasks.
+//!
+//! Paths are resolved only in this tree in memory, and never in the cluster. An inode is entered here before its task
+//! has created it. So the tree refers to inodes by their positions in two lists, and learns their numbers later.
 
 use super::attributes::SavedAttributes;
 use super::headroom::Headroom;
@@ -31,7 +34,8 @@ pub struct Upload {
     /// All other inodes so far, including those that were removed again.
     pub(super) files: Vec<File>,
     pub(super) open: Option<OpenFile>,
-    /// `None`: the limits are checked only when the tree becomes visible.
+    /// How much more the upload may create, for example within the quotas. `None`: these limits are checked only when
+    /// the tree becomes visible.
     pub(super) headroom: Option<Headroom>,
 }
 
@@ -56,9 +60,9 @@ pub(super) struct Directory {
 /// Any inode that is no directory.
 pub(super) struct File {
     pub(super) ino: Created,
-    /// The number of the newest task that creates, completes or links this inode. It is set as soon as the first such
-    /// task has started. For rule 3, waiting for this task is enough: [`Tasks::wait_for`] waits for all earlier tasks
-    /// too.
+    /// The number of the newest task that creates, completes or links this inode, or 0 until the first such task has
+    /// started. A name of the file may be removed only after all these tasks have ended. Waiting for the newest one is
+    /// enough, because [`Tasks::wait_for`] waits for all earlier tasks too.
     pub(super) last_task: u64,
     /// The size of its data, which counts for quotas.
     pub(super) bytes: u64,
