@@ -1,4 +1,8 @@
 //! `keelfs member move`: gives a member a new address.
+//!
+//! The addresses of the nodes are part of the membership, so a move is a change that the leader makes. The node that
+//! moves may run at its old address, run at the new one already, or be down. If the *roster*, the list of the members,
+//! has the new address already, the subcommand changes nothing and succeeds.
 
 use crate::cli::args::MoveArgs;
 use crate::cli::find;
@@ -35,6 +39,7 @@ pub(super) async fn move_member(
             check_address(&remote, &address, Some(node), flag_to_skip_check).await?;
         }
         let what = format!("move node {node}");
+        // `place` is the node's new address.
         let moved = change_members(&remote, MemberChange::Move { node, place: address.clone() }, &what).await;
         if let Err(error) = moved {
             // The move may have been made, and only its response lost, for example when the leader fails.
@@ -50,8 +55,8 @@ pub(super) async fn move_member(
     })
 }
 
-/// Fails if the node runs an earlier release, which would not listen at its new address. Those releases do not answer a
-/// request for the node's clock either, which is how they are recognized. A node that does not respond at all passes.
+/// Fails if the node runs a release that is too old to listen at a new address. Such a release does not answer a
+/// request for the node's clock either, which is how it is recognized. A node that does not respond at all passes.
 async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> ExitResult {
     let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
     let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };

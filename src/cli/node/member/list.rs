@@ -50,6 +50,8 @@ fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -
         (false, true) => "voter",
         (false, false) => "learner",
     };
+    // A node joins as a learner, and `member.becomes` is the role that it gets once it has caught up. The row shows
+    // that role only if a change is still to come. `Instead` makes it a voter, and removes `old` in the same step.
     let becomes = match entry.member.becomes {
         _ if entry.voter => None,
         TargetRole::Learner => None,

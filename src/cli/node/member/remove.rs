@@ -49,7 +49,8 @@ pub(super) async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     show_removal(output, json, &lines.join("\n"), remaining.as_ref())
 }
 
-/// `keelfs leave`
+/// `keelfs leave`: removes the node of this machine. The node's data directory says which node that is, and has the
+/// addresses of the members to ask.
 pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let directory = local.open_node()?;
@@ -121,7 +122,8 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
 async fn check_storage(remote: &Remote, remaining: &Roster) -> Result<(), String> {
     let reports = remote.reports(remaining).await;
     let readiness = Readiness::of(&reports, remaining);
-    // `unready` contains only voters, so the storage fault of a learner does not count.
+    // `readiness` divides the voters into those on which a majority can rely, and the `unready` ones. A learner is in
+    // neither group, so its storage fault does not count.
     let has_faulty_voter =
         reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
     if has_faulty_voter && !readiness.has_majority() {
