@@ -190,6 +190,7 @@ impl Client {
     /// The snapshot with this name.
     pub async fn snapshot(&self, name: &str) -> Result<Snapshot> {
         let found = self.snapshots().await?.into_iter().find(|snapshot| snapshot.name() == name);
+        // The error refers the user to `keelfs snapshot list`.
         found.ok_or_else(|| unknown_name("list").during("read the snapshot", &quoted(name)))
     }
 
@@ -243,6 +244,7 @@ impl Client {
     async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
         let mut real = path.clone();
         if follows_links {
+            // This follows all links in the path. If the last one dangles, the result is the path of that link.
             match self.target_or_link(path).await {
                 Ok(target) => real = target,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -285,6 +287,7 @@ impl Client {
             Err(failure @ Failure::Refused(Refusal::NotPermitted)) => {
                 Error::from(failure).and("use a certificate for the whole tree")
             }
+            // The cluster may lack the feature because some nodes run an old release. The error then names these nodes.
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
         Err(error.during("ask about", &"snapshots"))
@@ -309,6 +312,7 @@ impl Client {
             }
             Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
             Refusal::NotPermitted => error.and("only root may do this, with a certificate that is not scoped"),
+            // `NoSnapshot` means that no further snapshot can be taken, and the `Shortage` says which limit is reached.
             Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
                 error.and(&format!("all schedules together may keep {SNAPSHOTS_MAX}: see `keelfs snapshot schedule`"))
             }
@@ -319,6 +323,7 @@ impl Client {
             Refusal::NoSnapshot(Shortage::Disks) => {
                 error.and(&self.space_in_snapshots().await.unwrap_or_else(|| "see `keelfs status`".into()))
             }
+            // If the cluster lacks the feature, say which nodes to upgrade.
             _ => self.name_old_nodes(error).await,
         })
     }
