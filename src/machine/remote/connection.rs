@@ -1,4 +1,5 @@
-//! A [`Remote`] has the addresses of some nodes, a certificate, and a time limit that counts from its creation.
+//! A subcommand sends its requests to a running cluster through a [`Remote`]. That has the addresses of some nodes, a
+//! certificate, and a time limit. The limit counts from the creation of the `Remote`, so the requests share it.
 //!
 //! A `Remote` must not mix the nodes of two clusters. Two steps narrow down which nodes it accepts:
 //!
@@ -19,7 +20,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// The cluster directory that is used if the arguments name no cluster.
+/// The directory in which `keelfs cluster` keeps a cluster on this machine. It is used if the arguments name none.
 pub const DEFAULT_DIR: &str = "./cluster";
 
 /// How long the leader may take to respond when another node has responded already.
@@ -102,8 +103,9 @@ impl Remote {
         Ok(self.choose_cluster().await?)
     }
 
-    /// Asks the nodes for their cluster, and uses only that cluster from then on. If the nodes are slow to answer, this
-    /// succeeds without choosing, and the next call asks again.
+    /// Asks the nodes for their cluster, and uses only that cluster from then on. If no node has answered, but one may
+    /// be running and slow, this succeeds without choosing. The caller can then wait for that node through the initial
+    /// client, and the next call asks again.
     pub async fn choose_cluster(&self) -> client::Result {
         if self.chosen.get().is_some() {
             return Ok(());

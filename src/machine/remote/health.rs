@@ -1,5 +1,8 @@
 //! Asks a cluster how it is doing: whether a majority responds, and what its members report about themselves. A
 //! *roster* is the membership as one node knows it.
+//!
+//! The two questions need separate requests. Each node reports alone, and a leader that has lost its majority may not
+//! have noticed yet. Only a query that a majority confirms proves that the cluster works.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::fs::{Query, Refusal};
@@ -11,7 +14,7 @@ use crate::timing::MAJORITY_TIMEOUT;
 use std::time::{Duration, Instant};
 
 impl Remote {
-    /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
+    /// Whether a majority confirms a query within this time.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let session_label = "status";
         let deadline = self.deadline().min(Instant::now() + limit);
@@ -34,6 +37,7 @@ impl Remote {
         // Earlier steps may have used up the time limit, so this one gets a minimum of time.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         let addresses = self.client().addresses(roster, deadline).await;
+        // The second result, the metrics of each node as text, is not needed.
         let (reports, _) = Box::pin(gather_members(self.client(), roster, addresses)).await;
         reports
     }
@@ -42,11 +46,11 @@ impl Remote {
     /// counts as down.
     pub async fn overview(&self, roster: Roster, lookup_time: Duration) -> Overview {
         let addresses = self.client().addresses(&roster, Instant::now() + lookup_time).await;
+        // A `Watch` takes a series of samples of a cluster, and each sample is an overview. One is enough here.
         Box::pin(Watch::new(self.client().clone()).sample_of(roster, addresses)).await
     }
 
-    /// The [overview](Remote::overview), and whether a majority has confirmed a read. A leader that has lost its
-    /// majority may not have noticed, so the reports alone are not enough.
+    /// The [overview](Remote::overview), and whether a majority has confirmed a read.
     pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
         // Looking up the members' names may take a third of the time limit, but gets a minimum of time.
@@ -80,6 +84,7 @@ impl Remote {
 
 /// Whether a majority confirms a query through this proxy before the deadline.
 async fn is_confirmed_by_majority(proxy: Proxy, deadline: Instant) -> bool {
+    // The query asks for the totals of statfs(2). They do not matter here, only that an answer comes.
     let answer = proxy.confirmed_query(Query::Usage, deadline).await;
     // The directory of a scoped certificate may be missing. The query is then refused, but a majority has confirmed
     // that.

@@ -1,4 +1,10 @@
-//! Asks a cluster for its members, and changes them. A *roster* is the membership as one node knows it.
+//! Asks a cluster for its members, and changes them.
+//!
+//! A *roster* is the membership as one node knows it. Any node can send its roster, but only the leader's says which
+//! members respond. So a subcommand first asks any node, learns from that roster who leads, and then asks the leader.
+//! If no leader responds, the first roster is used, so that the members can be listed even during an outage.
+//!
+//! A first request is preceded by [`Remote::check_access`], which fails if no node runs, or if this client is refused.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::machine::error::ExitResult;
@@ -42,7 +48,8 @@ impl Remote {
         }
     }
 
-    /// The members that are witnesses, according to the node that has sent this roster.
+    /// The members that are witnesses. If this roster is the leader's, the leader is asked. Otherwise, or if the leader
+    /// does not respond, the answer is that of the first node that does.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
         // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
         let is_of_leader = roster.failure_tolerance().is_some();

@@ -1,4 +1,7 @@
 //! Creates a cluster on this machine: its directory, its settings, and the data directories of its nodes.
+//!
+//! `keelfs cluster start` runs all nodes of a cluster on one machine, and keeps their files in one directory. If that
+//! directory has no cluster yet, the subcommand calls [`check_directory`], makes the directory, and calls [`create`].
 
 use super::mount_points::prepare_mount;
 use crate::client::{Client, own_credentials};
@@ -28,8 +31,9 @@ pub fn check_directory(dir: &Path) -> ExitResult {
     }
 }
 
-/// Create a new cluster: cluster.toml, and a data directory for each node.
+/// Create a new cluster in `dir`, which must exist: the settings file cluster.toml, and a data directory for each node.
 pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<ClusterDir> {
+    // First check the ports and the mount points. If a port is taken, the error names the flag that chooses another.
     for node in &nodes {
         ports::check_free(node.address, "--base-port")?;
         if let Some(address) = node.cs733 {
@@ -66,6 +70,7 @@ fn create_files(cluster: &ClusterDir) -> ExitResult {
             cluster: cluster.config.cluster,
             node: node.id,
             members: members.clone(),
+            // The node is a founding member, and does not join an existing cluster.
             joins: false,
         })?;
     }

@@ -1,6 +1,9 @@
 //! Finds what a process holds of a file system: its mounts, open files and mappings. For example, a container that
 //! still has the device of a dead mount among these needs a restart.
 //!
+//! A *volume* is a directory of the tree that was mounted for a container to use. In the container's table of mounts,
+//! it has the device of the keelfs mount, and its *root* is that directory. `is_ours` says that a mount is of keelfs.
+//!
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
 use super::processes::{directory_of, table_of};
@@ -22,10 +25,9 @@ pub struct DeviceUse {
 }
 
 impl DeviceUse {
-    /// Whether this mount only repeats one of the machine's mounts, `originals`. Such a mount is no *volume*: a
-    /// directory of the tree that was mounted for a container to use. A repeated mount has the device of the original,
-    /// and its path ends in the original's path: `/srv/shared` in a copy of the machine's mount namespace, or
-    /// `/host/srv/shared` in a container that sees all files of the machine.
+    /// Whether this mount is no volume, but only repeats one of the machine's mounts, `originals`. A repeated mount has
+    /// the device of the original, and its path ends in the original's path: `/srv/shared` in a copy of the machine's
+    /// mount namespace, or `/host/srv/shared` in a container that sees all files of the machine.
     pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);

@@ -1,4 +1,5 @@
-//! Facts about one process, from `/proc`.
+//! Facts about one process, from `/proc`: its name, its namespaces, its mounts, and when it has started. keelfs needs
+//! them to find the containers and services that still hold a dead mount.
 
 use crate::machine::host::mount_table::MountTable;
 use procfs_core::FromRead;
@@ -21,6 +22,7 @@ pub fn namespace_of(pid: u32, kind: &str) -> Option<PathBuf> {
     directory_of(pid).join("ns").join(kind).read_link().ok()
 }
 
+/// The table of the mounts that a process sees in its mount namespace.
 pub fn table_of(pid: u32) -> MountTable {
     MountTable::of(&directory_of(pid))
 }

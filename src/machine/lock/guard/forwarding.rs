@@ -1,8 +1,12 @@
 //! Handles the signals that the guard gets, and passes them on to the command of `keelfs lock`.
 //!
-//! The *holder* is `keelfs lock`, the guard's parent. For example, the holder gets `SIGTERM`, and passes it to the
-//! guard. The guard sends it to the command's first process, a shell. The shell ends, and leaves its program as an
-//! *orphan*, a child of the guard. The guard then sends the signal to that orphan too, but only once.
+//! `keelfs lock`, the *holder*, starts the [*guard*](super), and the guard starts the command's *first process*. A
+//! signal to the holder is meant for the command. For example, the holder gets `SIGTERM`, and passes it to the guard.
+//! The guard sends it to the first process, a shell. The shell ends, and leaves its program as an *orphan*, a child of
+//! the guard. The guard then sends the signal to that orphan too, but only once.
+//!
+//! [`PASSED`] are the signals to pass on, and [`STOPS`] are those with which a terminal stops a process group. With
+//! [`TERMINATE_ALL`] and [`KILL_ALL`], the holder orders the guard to end all processes of the command.
 
 use super::signals::{KILL_ALL, PASSED, STOPS, TERMINATE_ALL};
 use super::state::{EndRequest, Guard};
@@ -23,6 +27,7 @@ impl Guard {
     pub(super) fn handle_signal(&mut self, info: &libc::siginfo_t) {
         // SAFETY: the field is a number, and zero if the sender has not set it.
         let sender = unsafe { info.si_pid() };
+        // The holder attaches a value to each signal that it passes on: 1 if the terminal has sent it, and otherwise 0.
         // SAFETY: the pointer is only compared, and is null if the sender has not set it.
         let is_of_terminal = unsafe { !info.si_value().sival_ptr.is_null() };
         match Signal::from_named_raw(info.si_signo) {
@@ -35,6 +40,8 @@ impl Guard {
             }
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
+                // The signal may leave orphans in other process sessions. Note these sessions now, so that the guard
+                // does not mistake the orphans for daemons, which have detached on purpose and are left alone.
                 self.keep_sids();
                 // Pass the signal on if it is from the holder. Do so too if it is from the first process, which signals
                 // its parent in the belief that this is `keelfs lock`. Other senders, such as systemd, signal all
@@ -56,6 +63,7 @@ impl Guard {
         let processes = self.command_processes();
         let reached = processes.iter().filter(|process| has_reached_group && process.group == self.holders_group);
         let mut told: BTreeSet<i32> = reached.map(|process| process.pid).collect();
+        // There is no exit code as long as the first process runs.
         let receivers = if self.exit_code.is_none() { vec![self.first_process] } else { self.orphans() };
         send_once(receivers, signal, &mut told);
 

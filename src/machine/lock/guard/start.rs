@@ -1,5 +1,8 @@
 //! Starts the command of `keelfs lock` as a child of the guard, so that the command dies if the guard dies.
 //!
+//! The [*guard*](super) is the process between `keelfs lock` and the user's command, and kills the command if the lock
+//! is lost. A command that outlived its guard could go on without the lock.
+//!
 //! On a terminal, the command stays in the process group of `keelfs lock`, as with flock(1). Without a terminal, the
 //! command gets a group of its own, which the kernel kills even if `keelfs lock` and the guard die together.
 
@@ -17,8 +20,9 @@ const F_SETSIG: libc::c_int = 10;
 
 /// Starts the command, and returns its pid.
 ///
-/// With a pipe, the command gets its own process group, and each end of the pipe is set to send `SIGKILL` to that group
-/// when the other end is closed. Only the guard keeps the pipe open, so the kernel kills the group if the guard dies.
+/// The caller passes a pipe if there is no terminal. The command then gets its own process group, and each end of the
+/// pipe is set to send `SIGKILL` to that group when the other end is closed. Only the guard keeps the pipe open, so the
+/// kernel kills the group if the guard dies.
 pub(super) fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>) -> Result<i32> {
     let own_group = match pipe {
         Some((reader, writer)) => Some((new_group()?, [reader.as_raw_fd(), writer.as_raw_fd()])),
@@ -34,10 +38,12 @@ pub(super) fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>)
                 kill_group_on_event(end, group)?;
             }
         }
+        // The guard blocks all signals, and the command must not inherit that.
         mask_signals(libc::SIG_UNBLOCK)
     };
 
     let mut command = Command::new(&words[0]);
+    // The variable tells the guard where to find the timer of the lock's deadline, and is not meant for the command.
     command.args(&words[1..]).env_remove(deadline::VARIABLE);
     // SAFETY: the closure only makes system calls.
     unsafe { command.pre_exec(prepare) };

@@ -1,7 +1,9 @@
 //! What the guard of `keelfs lock` knows about the user's command.
 //!
-//! The *holder* is `keelfs lock`, the guard's parent. An *orphan* is a process of the command whose parent has ended. A
-//! *sid* is the id of a process session, and [`daemons`](super::daemons) explains the three sets of sids.
+//! `keelfs lock`, the *holder*, starts the [*guard*](super), which starts the command. The guard waits for all
+//! processes of the command, and kills them if the lock is lost. That includes each *orphan*, a process whose parent
+//! has ended. The exception is a *daemon*: an orphan that has detached on purpose, into a process session of its own.
+//! So the guard knows daemons by their *sid*, the id of that session. [`daemons`](super::daemons) has the rules.
 
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ pub(super) struct Guard {
     pub(super) first_process: i32,
     /// The exit code of the first process, as a shell reports it. `None`: that process still runs.
     pub(super) exit_code: Option<i32>,
+    /// The sids of the daemons, for which the guard searches periodically. It neither awaits nor kills these processes.
     pub(super) daemon_sids: BTreeSet<i32>,
     /// The sids that looked like those of daemons in the latest search. They count as such if the next search agrees.
     pub(super) candidate_sids: BTreeSet<i32>,

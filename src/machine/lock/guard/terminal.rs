@@ -1,5 +1,8 @@
-//! Does a shell's job control for the command of `keelfs lock`, for example after Ctrl-Z. The *holder* is `keelfs
-//! lock`, the guard's parent, in whose process group the command starts.
+//! Does a shell's job control for the command of `keelfs lock`, for example after Ctrl-Z.
+//!
+//! `keelfs lock`, the *holder*, starts the [*guard*](super), which starts the command in the holder's process group.
+//! Only one group is in the terminal's *foreground*. The kernel stops that group at a Ctrl-Z, and stops any other group
+//! that reads from the terminal. The guard continues such processes, and gives their group the terminal if necessary.
 
 use super::state::Guard;
 use crate::machine::lock::processes::{Process, descendants, own_sid, send, sid_of};
@@ -21,8 +24,9 @@ impl Guard {
             return;
         }
 
-        // If the group that was given the terminal has ended, the holder's group gets the terminal back.
+        // Job control concerns only the processes in the guard's own process session, to which the terminal belongs.
         let processes = descendants(|pid| sid_of(pid) == own_sid());
+        // If the group that was given the terminal has ended, the holder's group gets the terminal back.
         let has_ended = |group: i32| processes.iter().all(|process| process.group != group);
         if self.group_given_terminal.is_some_and(has_ended) {
             self.group_given_terminal = None;
@@ -32,8 +36,9 @@ impl Guard {
         for Process { pid, group, stopped_by, .. } in processes {
             let Some(signal) = stopped_by else { continue };
             // A `SIGSTOP` has two possible causes. A program may have stopped itself after a Ctrl-Z, and must be
-            // continued. Or somebody has run `kill -STOP`, which must stay in effect. The guard learns of a Ctrl-Z only
-            // if it has hit the holder's group. So a process in any other group is always continued.
+            // continued. Or somebody has run `kill -STOP`, which must stay in effect. The guard learns of a Ctrl-Z
+            // (`was_suspended`) only if it has hit the holder's group. In any other group, the guard cannot tell the
+            // two causes apart, and always continues the process.
             let is_stopped_on_purpose = signal == libc::SIGSTOP && !self.was_suspended && group == self.holders_group;
             if is_stopped_on_purpose {
                 continue;

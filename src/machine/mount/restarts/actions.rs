@@ -1,8 +1,13 @@
-//! Carries out the plan of a check: ends and starts the *subjects*, the containers and services that use the mount.
+//! Ends and starts the *subjects*, the containers and services that use the mount. A subject that holds a dead mount,
+//! or has lost a lock, needs a restart. So [a loop](super) makes periodic *checks*, each of which plans an action for
+//! each subject. This file carries out that plan. A *workload* is the running processes of a subject.
 //!
-//! The *history* of a subject records what was done, so that later checks, and the next mount, can go on from there.
-//! For example, a container is marked as ended before it is killed. If this process dies at that moment, the next mount
-//! still starts the container.
+//! The *history* of a subject records what was done, so that later checks, and the next mount, can go on from there:
+//!
+//! * `Ended`: the container needs a start. This is saved before the container is killed, so that the next mount starts
+//!   the container even if this process dies at that moment.
+//! * `Awaited`: the subject is expected to come back, but no check has seen it work yet.
+//! * `GivenUp`: keelfs does not start the subject any more.
 
 use super::discovery::PendingStart;
 use super::memory::Restarts;
@@ -82,8 +87,9 @@ impl Restarts<'_> {
         }
     }
 
-    /// Starts the subjects for which the plan says so. Until the bind mounts are back, this starts only the systemd
-    /// units of the bind mounts themselves.
+    /// Starts the subjects for which the plan says so. A subject may need the bind mounts that `/etc/fstab` makes from
+    /// directories of the mount. So until these show the new mount, or the wait for them has ended (`binds_back_at`),
+    /// this starts only the systemd units of the bind mounts themselves.
     pub(super) fn start_all(&mut self, plan: &[(Subject, Action)]) {
         let is_bind = |subject: &Subject| matches!(&subject.key, SubjectKey::Unit(name) if name.ends_with(".mount"));
         let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);

@@ -1,5 +1,9 @@
-//! One *check* of the loop that restarts containers and services: it finds these *subjects*, decides on an action for
-//! each, and carries out that plan.
+//! One *check* of [the loop](super) that restarts the *subjects*, the containers and services that use a mount.
+//!
+//! A subject that holds a dead mount, or has lost a lock, works again only after a restart. A check finds the subjects,
+//! decides on an action for each, and carries out that plan. The *history* of a subject is what earlier checks have
+//! seen and done. The mount is *settling* for a short time after its start or an outage, and a subject that fails in
+//! this time counts as a victim of that event.
 //!
 //! A subject is ended only when it could start again. So a check does nothing until a majority answers. It also ends
 //! nothing until the bind mounts are *back*: those that `/etc/fstab` makes from directories of the mount must show the
@@ -73,6 +77,8 @@ impl Restarts<'_> {
         let (subjects, failure) = discovery.subjects();
         let (plan, histories) = self.decide(subjects, discovery.is_settling);
         self.has_acted = plan.iter().any(|(_, action)| action.starts_or_ends());
+        // The subjects may have ended because of a shutdown, a remount or an outage. In that case, drop the plan and
+        // the new histories.
         if self.has_acted || histories != self.histories {
             match self.conditions() {
                 Conditions::Normal => {}
@@ -95,6 +101,7 @@ impl Restarts<'_> {
     fn update_devices(&mut self) -> BTreeSet<Device> {
         let mut devices = dead_mounts::recorded_at(&self.mount.path);
         devices.remove(&self.mount.device);
+        // A mount is *announced* as long as its process runs, and holds a socket that shows this.
         let with_running_process = announced_devices();
         let dead = &devices - &with_running_process;
         let has_another_died = !dead.is_subset(&self.dead_devices);
@@ -146,9 +153,9 @@ impl Restarts<'_> {
         if self.mount.has_majority() { Conditions::Normal } else { Conditions::Outage }
     }
 
-    /// Resets the loop to wait for a majority, and marks the running units and containers as awaited. So the rules
-    /// blame the outage if these fail, and expect them back. Tasks of Swarm and containers that are known only by their
-    /// volumes are not marked, because their own supervisor may replace them on another machine.
+    /// Resets the loop to wait for a majority, and marks the running units and containers as *awaited*: if one of them
+    /// fails now, the rules blame the outage, and expect it back. Tasks of Swarm and containers that are known only by
+    /// their volumes are not marked, because their own supervisor may replace them on another machine.
     fn begin_outage(&mut self) {
         self.settling_began = None;
         self.starts.clear();

@@ -1,8 +1,11 @@
-//! What the loop that restarts containers and services remembers from one check to the next.
+//! What [the loop](super) that restarts containers and services remembers from one check to the next.
 //!
-//! Each such container or service is a *subject*, and its *history* is what earlier checks have seen and done. Only the
-//! histories are saved for the next mount. The *bind mounts* are those that `/etc/fstab` makes from directories of the
-//! mount. They are *back* when they show the new mount.
+//! A container or service that uses the mount is a *subject*. If it holds a dead mount, or has lost a lock, the loop
+//! ends it and starts it again. Only a later check shows whether that has helped, so each subject has a *history*: what
+//! earlier checks have seen and done. Only the histories are saved for the next mount.
+//!
+//! A *workload* is the running processes of a subject, and an *engine* is Docker or Podman. The *bind mounts* are those
+//! that `/etc/fstab` makes from directories of the mount. They are *back* when they show the new mount.
 
 use super::discovery::PendingStart;
 use super::history_file::{self, Histories};
@@ -31,7 +34,7 @@ pub(super) struct Problem {
 pub(super) struct Restarts<'a> {
     pub(super) mount: &'a WatchedMount,
     pub(super) histories: Histories,
-    /// The histories as they were last written to the file.
+    /// The histories at the last attempt to write the file. A failed write is repeated only when they change again.
     saved: Histories,
     /// How often the loop has started each subject since that subject last worked.
     pub(super) starts: BTreeMap<SubjectKey, u32>,
@@ -93,7 +96,7 @@ impl Restarts<'_> {
     /// Adopts the new histories, and forgets the counts and pending starts that they make obsolete.
     pub(super) fn adopt_histories(&mut self, plan: &[(Subject, Action)], histories: Histories) {
         self.histories = histories;
-        // An exempt container has a restart policy too, although keelfs does not act on it.
+        // An exempt container has a restart policy too, although its owner has told keelfs to leave it alone.
         let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
         self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
         // The count of starts ends when a subject works again or is forgotten. A start is pending only as long as the

@@ -2,6 +2,10 @@
 //!
 //! Each of these steps may fail at first, as when all machines boot together. [`Retries`] decides whether another
 //! attempt follows.
+//!
+//! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
+//! mount yet. Most mounts appear in the kernel only when the cluster has responded. The exception is a mount *beside a
+//! node*, which `keelfs serve --mount` starts with the flag `at_once`: it appears first, and programs wait for it.
 
 use super::request::MountRequest;
 use super::retries::{FailedAttempt, Retries};
@@ -33,6 +37,7 @@ pub(super) async fn wait_for_keys(
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
         match client::load_keys(request.keys) {
+            // The certificate has expired, or is not valid yet. `report` fails if no further attempt may follow.
             Err(why) if why.date_error.is_some() => retries.report(why.into(), parent)?,
             loaded => return Ok(loaded?),
         }
@@ -51,6 +56,7 @@ pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOption
 pub(super) struct Cluster<'a> {
     pub(super) request: &'a MountRequest<'a>,
     pub(super) keys: Option<Keys>,
+    /// The mount point.
     pub(super) dir: &'a Path,
     pub(super) freshness: Freshness,
 }
@@ -115,7 +121,8 @@ impl Cluster<'_> {
     /// One attempt to reach the cluster.
     async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
         let remote = self.look_up().await?;
-        // The addresses may lead to nodes of several clusters, of which `remote` must use only one.
+        // The addresses may lead to nodes of several clusters, so choose one. `pinned` would do that too, but its error
+        // does not say whether a certificate was refused for its dates, which `Retries` must know.
         remote.choose_cluster().await?;
         // Keep to the cluster that responds now, even if another cluster responds at these addresses later.
         let remote = remote.pinned().await?;

@@ -1,7 +1,8 @@
 //! Creates a mount in the kernel, and begins to serve it.
 //!
-//! These are separate steps, because a mount beside a node appears before its cluster has responded. In between, the
-//! mount is [`Unserved`].
+//! These are separate steps because of `keelfs serve --mount`. That mount appears in the kernel before its cluster has
+//! responded, so that programs wait for it, instead of finding a directory without a mount. Between the two steps, the
+//! mount is [`Unserved`]: it exists, but nothing answers the kernel's requests.
 
 use super::cluster::MountedTree;
 use crate::fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
@@ -14,11 +15,12 @@ pub(super) async fn mount(dir: &Path, options: MountOptions, namespace: Namespac
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
     let mounted = tokio::task::spawn_blocking(move || mount_and_record(&at, options, namespace));
+    // The outer error is that of the task, and the inner one is that of mounting.
     mounted.await.context(what)?.context(what)
 }
 
-/// Mount, and [record](dead_mounts) the mount's device in a file. If this process is killed, the next mount uses the
-/// record to find the programs that still hold the dead mount.
+/// Mount, and [record](dead_mounts) the mount's device in a file. If this process is killed, the mount is *dead*, and
+/// programs that still hold it get errors. The next mount uses the record to find these programs.
 fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
     // A missing record deserves a warning only if the next mount would restart these programs.
     let needs_record = options.restart && rustix::process::geteuid().is_root();

@@ -42,7 +42,7 @@ impl WaitLimits {
         let (foreground, total) = match retry.background {
             // `bg`: the parent does not wait for retries.
             Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
-            // `_netdev` alone: delay the boot briefly, and then continue in the background.
+            // `_netdev` alone, which marks a mount at boot: delay the boot briefly, then continue in the background.
             None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
             // `fg`, or the default: the parent waits until the last attempt.
             _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
@@ -89,10 +89,12 @@ impl Retries<'_> {
     /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
     /// parent, unless the last attempt has failed for the same reason.
     pub(super) fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
-        // A certificate may be refused for its dates only because a clock is wrong, as after a boot without a clock
-        // battery. So such an error counts as temporary, with one exception. "Expired" usually means just that, unlike
-        // "not valid yet", and a user at a terminal must learn of it at once. Such a user is assumed if the parent
-        // waits until the last attempt, and the time limit is short.
+        // After a boot without a clock battery, a good certificate can seem expired or not valid yet, until the clock
+        // is set. So an error about a certificate's dates counts as temporary.
+        //
+        // There is one exception. A certificate that seems expired usually is, and a user at a terminal must learn of
+        // that at once. The code assumes such a user if the parent waits until the last attempt, and the time limit is
+        // short.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
         let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);

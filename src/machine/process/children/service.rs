@@ -1,5 +1,8 @@
 //! Recognizes the process of a node or a mount by its command line in `/proc`.
 //!
+//! These processes outlive the subcommand that has started them, so a later subcommand, such as `keelfs cluster stop`,
+//! must find them again. A *service* here is what such a process provides, and not a unit of systemd.
+//!
 //! A node's process is the one that runs `keelfs serve --data` on its directory. A mount's process is the one that runs
 //! `keelfs mount` for its cluster at its path. The program must be named `keelfs…`, or be the same file as this
 //! program.
@@ -110,8 +113,9 @@ fn cached_identity(path: &Path) -> Option<((u32, u32), u64)> {
 }
 
 /// The service that a command line provides: `keelfs serve --data DIR`, or
-/// `keelfs mount --own-session NODES DIR --cluster UUID`. A mount without `--cluster` was not started by
-/// `keelfs cluster` or `keelfs serve`.
+/// `keelfs mount --own-session NODES DIR --cluster UUID`. Whenever keelfs starts a mount's process, it passes
+/// `--own-session`, which detaches from the terminal, and the next two arguments in this order. A mount without
+/// `--cluster` was not started by `keelfs cluster` or `keelfs serve`.
 fn service_of(argv: &[&[u8]]) -> Option<Service> {
     let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));
     match (*argv.get(1)?, *argv.get(2)?) {

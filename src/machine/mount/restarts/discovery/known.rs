@@ -1,8 +1,10 @@
-//! What a search for *subjects*, the containers and services that use a mount, starts from: the facts about the mount,
-//! and the answers of the *engines*, Docker and Podman.
+//! The facts from which a [search for subjects](super) starts: what is known about the mount, and the answers of the
+//! *engines*, Docker and Podman.
 //!
-//! A *workload* is a container or service that has processes. The *history* of a subject is what earlier checks have
-//! seen and done.
+//! A *subject* is a container or service that uses the mount. If it holds a dead mount, or has lost a lock, it needs a
+//! restart, so the mount searches for subjects in each of its periodic *checks*. A *workload* is a container or service
+//! that has processes. The *history* of a subject is what earlier checks have seen and done. It is stored under the
+//! subject's *key*: something that stays the same over a restart.
 
 use crate::fs::{Harm, Ino};
 use crate::machine::error::ExitError;
@@ -84,7 +86,11 @@ impl Discovery<'_> {
     }
 }
 
-/// The key of a container that an engine has listed. `None`: only its volumes stay the same over a restart.
+/// The key of a container that an engine has listed.
+///
+/// An engine restarts a plain container under the same id. A unit of systemd and a service of Swarm create a new
+/// container instead, so their name is the key. `None`: the container belongs to another supervisor, such as
+/// Kubernetes, or was started with `--rm`. Its successor can be recognized only by having the same volumes.
 pub(super) fn key_of_container(container: &Container) -> Option<SubjectKey> {
     match container {
         Container { unit: Some(unit), .. } => Some(SubjectKey::Unit(unit.clone())),

@@ -7,7 +7,8 @@
 //!    example, a container is faulty if its table of mounts has the device of a dead mount.
 //! 2. The *engines*, Docker and Podman, say why their other containers do not run.
 //! 3. systemd says the same about units.
-//! 4. A subject that was not found so far, but has a *history* from earlier checks, is missing.
+//! 4. A subject may be known only from its *history*, what earlier checks have seen and done. The last step decides
+//!    what has become of it: for example, it was deleted, or its engine has not answered.
 //!
 //! Nothing here sends a request to a live mount.
 //!
@@ -36,6 +37,7 @@ impl Discovery<'_> {
         let workloads = Workload::all();
         let inventory = Inventory::take();
 
+        // All workloads share one search for dead mounts, which remembers the mounts that it has found alive.
         let mut search = Search::for_devices(self.devices.clone(), self.device);
         let mut subjects = Vec::new();
         for workload in &workloads {

@@ -3,6 +3,8 @@
 //!
 //! For example, a container is faulty if its table of mounts has the device of a dead mount. The *engines* are Docker
 //! and Podman. The *history* of a subject is what earlier *checks* of the mount have seen and done.
+//! The history is stored under the subject's *key*, something that stays the same over a restart: the id of a
+//! container, the name of a unit, or as a last resort the list of its volumes.
 
 use super::known::{Discovery, Inventory, key_of_container};
 use crate::fs::Harm;
@@ -22,6 +24,7 @@ const STABLE_TIME: Duration = Duration::from_secs(10);
 
 impl Discovery<'_> {
     /// The subject for a workload that has processes. `None`: it does not use the mount, or its state is not clear yet.
+    /// `inventory` has the answers of the engines, and `search` tells which processes hold a dead mount.
     pub(super) fn running(&self, workload: &Workload, inventory: &Inventory, search: &mut Search) -> Option<Subject> {
         let pid = workload.main_process()?;
         let began = workload.began()?;
@@ -107,6 +110,7 @@ impl Discovery<'_> {
         }
 
         let began = workload.began()?;
+        // The mount counts as available from `binds_back_at` on, when the wait for its bind mounts ended.
         let is_older_than_mount = self.binds_back_at.is_none_or(|back_at| began <= back_at);
         // A workload may see the local directory under the mount point, and not the mount.
         let sees_local_directory = match table.local_view(self.device) {
@@ -132,8 +136,10 @@ impl Discovery<'_> {
             // The workload has started after the mount, so another start would give it the same wrong volume.
             Some(Fault::LastingVolume)
         } else if affected.iter().any(|pid| search.has_dead_open_file(*pid)) {
+            // The workload has lost open files. The rules kill a workload that has a loss.
             Some(Fault::Loss(Harm::DeadMount))
         } else {
+            // The workload has lost nothing, so an orderly restart is enough to give it the live mount.
             Some(Fault::Volume)
         }
     }

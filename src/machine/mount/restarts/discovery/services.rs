@@ -1,6 +1,9 @@
 //! Asks systemd about the units that use the mount, and decides why those that do not run are down.
 //!
-//! Such a unit is a *subject*, which the mount may restart. Its *history* is what earlier checks have seen and done.
+//! Such a unit is a *subject*. If it has failed for lack of the mount, the mount starts it again, but if its owner has
+//! stopped it, it must stay down. The *history* of a subject is what earlier checks have seen and done, and its
+//! *policy* says whether keelfs may start it. A *job* is a unit that is meant to run only once, and a *daemon* is one
+//! that is meant to keep running. The [parent module](super) has the other steps of the search for subjects.
 
 use super::known::Discovery;
 use crate::machine::error::ExitResult;
@@ -11,8 +14,8 @@ use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
 use std::collections::BTreeSet;
 
 impl Discovery<'_> {
-    /// Sets the policy of the units among the subjects, and adds the units that do not run. A unit that does not run
-    /// may have left processes, and so be a running subject already. That subject is replaced.
+    /// So far, `subjects` has only those units that have processes. This sets their policy, and adds the units that do
+    /// not run. If such a unit has left processes, and so is in `subjects` already, its entry is replaced.
     pub(super) fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
         if !manager::has_systemd() {
             return Ok(());
@@ -42,6 +45,7 @@ impl Discovery<'_> {
                 }
             }
             subjects.retain(|subject| subject.key != key);
+            // The two `None`s: the new subject has neither processes nor a container.
             subjects.push(Subject { policy, ..Subject::new(key, state, None, None) });
         }
         Ok(())
@@ -64,12 +68,16 @@ impl Discovery<'_> {
 
     /// The state of a unit that is not a running subject. `has_any_failed`: some unit of the machine has failed.
     fn state_of_unit(&self, unit: &Unit, key: &SubjectKey, has_any_failed: bool) -> ExitResult<SubjectState> {
-        // `is_down_against_orders` reads the journal, so it is called only if there is a sign of a failure.
+        // `is_down_against_orders` tells whether the unit is down although the last order was to start it. That reads
+        // the journal, so it is called only if there is a sign of a failure: a failed unit, a mount that is new or has
+        // just had an outage (`is_settling`), or a history.
         let may_have_failed = has_any_failed || self.is_settling || self.histories.contains_key(key);
         let is_given_up = self.histories.get(key) == Some(&History::GivenUp);
         Ok(match &*unit.state {
+            // systemd repeats this unit after each success, so being started again is no sign of a failure.
             "activating" if unit.repeats_after_success => SubjectState::Works,
             "activating" | "deactivating" => SubjectState::Changing,
+            // keelfs has given up starting this unit, and it stays failed until its owner acts.
             "failed" if is_given_up => SubjectState::Failed,
             // Neither the unit nor one that it requires is marked as failed any more, as after
             // `systemctl reset-failed`.

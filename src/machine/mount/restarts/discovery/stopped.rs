@@ -3,6 +3,10 @@
 //!
 //! Such a container is a *subject*, and its *history* is what earlier checks have seen and done. A *workload* is a
 //! container or service that has processes.
+//!
+//! The result is a [`SubjectState`], from which the rules choose an action. `NotStarted`: the engine's start may have
+//! failed for lack of the mount. `Stopped`: the container has ended as after an orderly stop. `Crashed`: it has ended
+//! in another way. `Changing`: the engine is starting or stopping it.
 
 use super::known::{Discovery, key_of_container};
 use crate::machine::host::engines::{Container, Engine};
@@ -17,6 +21,7 @@ impl Discovery<'_> {
     /// engine starts again.
     pub(super) fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of_container(container)?;
+        // The other kinds of key are those of containers that a unit or Swarm replaces with new ones.
         if !matches!(key, SubjectKey::Container(..)) || !self.is_user(container) {
             return None;
         }
