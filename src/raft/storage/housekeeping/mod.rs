@@ -11,7 +11,8 @@
 //! Otherwise the bodies that the last writes have replaced would stay until the next writes. While space is *short*,
 //! which means that the disk is full or nearly full, each step is due sooner.
 //!
-//! Only this task triggers snapshots and purges; openraft's own policies for them are off.
+//! openraft's own policies for snapshots and purges are off, so this task triggers both. A node also takes a snapshot
+//! when a witness needs one (`replica/witnesses/coverage.rs`).
 
 mod disks;
 mod purge;
