@@ -24,7 +24,7 @@
 //! | `threads` | whether it has run far enough in the kernel to have processed a reply |
 //! | `intent` | which name it is creating |
 //! | `mounts` | the mounts in its namespace |
-//! | `replay` | whether it is the mount's helper that raises inotify events, and which old names that helper is shown |
+//! | `replay` | whether it is the mount's helper process that raises inotify events for the changes of other mounts |
 
 pub mod intent;
 pub mod lineage;

@@ -28,18 +28,20 @@ impl Call {
     /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. The kernel lowers its size
     /// to where the reply ends. `head`: the version and the size of the file when it was read.
     pub async fn prepare_short_read_reply(&self, ino: Ino, offset: u64, head: &Head) -> SizeAtRead {
-        // Suppose that the file has shrunk to 100 bytes, and this read begins at 8192. Its reply is empty, so the
-        // kernel lowers its size to 8192, and would then discard the unprocessed replies that have the real end at 100.
-        // So let such replies go first, with one wait for each kind:
+        // Suppose that the kernel has the size 20,000, but the file has shrunk to 100 bytes, and this read begins at
+        // 8192. The reply is empty, so the kernel lowers its size from 20,000 to 8192. That update would make it discard
+        // the unprocessed replies, which have the real size. So let such replies go first, with one wait for each kind:
         //
         // 1. Replies with attributes that are already sent. Their threads process them within `PROCESS_TIME`.
-        // 2. *Protected* replies, which bring a value that no notification can bring, such as a new mode.
+        // 2. Replies that must not be discarded, because no notification could bring their value, such as a new mode.
+        //    The mount calls these replies *protected*.
         // 3. Replies to reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
             let _ = timeout(PAGE_READS_TIME, self.mounted.files.overlay().page_reads_ended(ino, offset)).await;
         }
+        // The inode's record remembers the short read, and says whether the file has grown since `head` was read.
         let end = offset.max(head.size);
         let is_current = self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller()));
         // `None`: the mount has no record of the inode, and so knows of no growth.
