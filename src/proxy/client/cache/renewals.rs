@@ -20,9 +20,9 @@ impl Cache {
         // The lease ends early here, in case this machine's clock runs slower than the node's.
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
-        // The node sends no invalidations for this client's own commands. So if such a command gets no reply, it may
-        // take effect unnoticed, and the client *abandons* the lease: that lease is never renewed. A new lease begins
-        // without that mark, and outdates all earlier answers (see below).
+        // An *abandoned* lease is never renewed. The client abandons its lease when one of its own commands gets no
+        // reply: the node sends no invalidations for own commands, so that command may take effect unnoticed. A new
+        // lease is safe again, because it outdates all earlier answers (see below).
         if is_new {
             lease.is_abandoned = false;
         }
@@ -44,8 +44,9 @@ impl Cache {
         lease.node = Some(node);
         lease.period = Some(sent..until);
 
-        // The front end, such as a mount, has caches of its own, and must be told too. Both callbacks apply here:
-        // `on_drop` gets all changes, and `on_change_by_other` only those that may come from another client.
+        // The front end, such as a mount, has caches of its own, and must be told too. `on_drop` is for all changes, and
+        // `on_change_by_other` only for those that may come from another client. Every change in a renewal may, so both
+        // get the same objects.
         let has_touched_something = objects.is_none_or(|objects| !objects.is_empty());
         if has_touched_something {
             (self.on_drop)(objects);
