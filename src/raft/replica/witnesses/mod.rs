@@ -11,6 +11,9 @@
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
+//! Entries that a data node has only in its log are not enough. After a restart, that node may not know that they are
+//! committed, and may have to fetch their bodies again.
+//!
 //! The leader finds out the [`coverage`] of the data nodes, and raises the [`horizon`]. This file starts the
 //! tasks, and has those of a witness itself.
 //!
