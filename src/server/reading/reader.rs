@@ -92,8 +92,8 @@ impl Reader {
     /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
     /// stale value is enough.
     ///
-    /// `evaluate` returns the value and its *dependencies*, the objects whose change would outdate it (`None`:
-    /// unknown). The result of this function has these dependencies only if a client may cache the value.
+    /// `evaluate` returns the value and its *dependencies*: the objects whose change would outdate the value, or `None`
+    /// if these are unknown. `with_state` passes the dependencies on only if a client may cache the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
@@ -108,10 +108,9 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // The result is now the list of blockers. A node with a lease holds a result back until it has applied
-                // the entries that touch the result's dependencies. But this list never reaches the client, and need
-                // not be fresh, because the loop below begins again after the recall. So the list gets an empty set of
-                // dependencies, and the recall begins at once. (`None`, unknown, would cost a read index first.)
+                // `Err` tells the loop below to recall these delegations, and to try again. The recall should begin at
+                // once, so the list depends on no object: a node with a lease would otherwise wait until the list is
+                // fresh. A stale list does no harm, because it never reaches the client.
                 return (Err(delegations), Some(Vec::new()));
             }
             let (value, dependencies) = evaluate(state);
