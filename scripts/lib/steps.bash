@@ -37,7 +37,12 @@ finish() {
     for name; do
         [ -n "${step_groups[$name]-}" ] || continue
         echo "--- output of $name:" >&2
-        tail -n +1 -s 0.2 -f --pid="${step_groups[$name]}" "$step_logs/$name" >&2
+        # If the step has ended long ago, its process id may belong to another process by now, for which tail would wait.
+        if [ -s "$step_logs/$name.outcome" ]; then
+            cat "$step_logs/$name" >&2
+        else
+            tail -n +1 -s 0.2 -f --pid="${step_groups[$name]}" "$step_logs/$name" >&2
+        fi
         wait "${step_groups[$name]}" || failed=1
     done
     return $failed

@@ -280,3 +280,11 @@ fn packages(directory: &Path) -> Vec<PathBuf> {
     }
     found
 }
+
+#[test]
+fn the_gate_does_not_wait_for_a_process_that_has_the_id_of_a_finished_step() {
+    let mut bash = Command::new("bash");
+    bash.current_dir(env!("CARGO_MANIFEST_DIR")).args(["-euc", include_str!("scripts/reused-pid.sh")]);
+    let printed = run(&mut bash, None, PATIENCE).expect_success().stderr;
+    assert!(printed.lines().any(|line| line == "the output of the step"), "{printed}");
+}
