@@ -177,7 +177,8 @@ impl Client {
         // The query lists the snapshots in which `directory` lies at or below `within`. With one inode for both, these
         // are all snapshots that have that inode. For a scoped certificate, the node translates `Ino::ROOT` to the
         // certificate's directory.
-        let (directory, within) = (Ino::ROOT, Ino::ROOT);
+        let directory = Ino::ROOT;
+        let within = Ino::ROOT;
         let entries = self.ask_about_snapshots(ask::snapshots(directory, within)).await?;
         let open = |entry: SnapshotEntry| {
             let mut client = self.clone();

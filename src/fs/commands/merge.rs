@@ -149,7 +149,9 @@ impl State {
         // does not grow, or it stays within the quota. Quotas check additions and removals, so the merge is stated as
         // removing all of `before`, and adding all of `after`.
         let allows = |directory, before, after| {
-            let (used, added, removed) = (before, after, before);
+            let used = before;
+            let added = after;
+            let removed = before;
             self.quota_allows_with_usage(directory, used, added, removed)
         };
 

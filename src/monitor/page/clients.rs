@@ -23,7 +23,8 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     // Each query asks for one row more than is shown, to learn whether there are more.
     let limit = ROWS_MAX as u32 + 1;
     // The queries list in pages, each of which begins after a given id. The first page begins after the id 0.
-    let (after_session, after_ino) = (SessionId(0), Ino(0));
+    let after_session = SessionId(0);
+    let after_ino = Ino(0);
     let whole_tree = Ino::ROOT;
     let sessions = tree.ask(ask::sessions(after_session, limit)).await?;
     let LockedFiles { files, next } = tree.ask(ask::locks(whole_tree, after_ino, limit)).await?;
