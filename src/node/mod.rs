@@ -33,6 +33,8 @@ pub mod members;
 pub mod memory;
 mod moved;
 pub mod notify;
+mod options;
+mod ports;
 mod reserve;
 pub mod signals;
 pub mod snapshots;
@@ -46,14 +48,15 @@ pub use exit::{Exit, ExitError};
 #[doc(hidden)]
 pub use expiry as upkeep;
 pub use identity::{DataDirectory, InitOptions};
+pub use options::NodeOptions;
 
 use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::metrics::{self, NodeMetrics};
 use crate::monitor::{self, page};
-use crate::net::{Identity, Keys, NodeAddress, Role, Start};
+use crate::net::{Identity, Keys, Role, Start};
 use crate::proxy::{Client as ClusterClient, NodeStatus, Proxy};
-use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
+use crate::raft::{self, Replica, Rewriting};
 use crate::server::Server;
 use crashes::Crashes;
 use fatal::Fatal;
@@ -61,7 +64,6 @@ use futures_util::future::join_all;
 use members::ask_peers;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::Signals;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -82,33 +84,6 @@ pub const CS733_WARNING: &str = "the cs733 protocol checks neither certificates 
                                  any user of this machine, can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How to run a node. Its data directory must be initialised.
-#[derive(Clone, Debug)]
-pub struct NodeOptions {
-    pub data: PathBuf,
-    /// Where to listen. `None`: at the node's own address in the membership.
-    pub listen: Option<SocketAddr>,
-    /// Serve the cs733 text protocol here.
-    pub cs733_listen: Option<SocketAddr>,
-    /// Where the tree is mounted beside this node; shown in its status.
-    pub mounts: Vec<PathBuf>,
-    pub timing: Timing,
-    /// The node's certificate; then peers and clients need one too. `None`: nothing is encrypted or authenticated.
-    pub keys: Option<Keys>,
-    /// Allow connections from other machines although they are neither encrypted nor authenticated.
-    pub insecure_no_tls: bool,
-    /// How fast the scrub reads; 0 disables it.
-    pub scrub_bytes_per_second: u64,
-    /// Serve metrics here.
-    pub metrics: Option<monitor::Options>,
-}
-
-impl NodeOptions {
-    fn tuning(&self) -> Tuning {
-        Tuning { scrub_bytes_per_second: self.scrub_bytes_per_second, ..Tuning::default() }
-    }
-}
 
 /// The locked data directory and the bound ports of a node that has not started yet. Nothing has been changed so far,
 /// except the address of a node that was moved.
@@ -155,11 +130,11 @@ impl Claim {
         check_keys(options.keys.as_ref())?;
         raise_open_files_limit();
         let lock = Arc::new(DirectoryLock::acquire(&directory.path)?);
-        let (address, listener) = listen(&mut directory, &options).await?;
+        let (address, listener) = ports::listen(&mut directory, &options).await?;
         let cs733 = match options.cs733_listen {
             Some(address) => {
                 let with_ipv6 = false;
-                Some(bind(address, with_ipv6, "the cs733 protocol", &directory).await?)
+                Some(ports::bind(address, with_ipv6, "the cs733 protocol", &directory).await?)
             }
             None => None,
         };
@@ -478,28 +453,6 @@ fn raise_open_files_limit() {
     }
 }
 
-/// The address for peers and clients. Fails if other machines could connect without encryption, also to the cs733 port.
-fn listen_address(directory: &DataDirectory, options: &NodeOptions) -> Result<SocketAddr, ExitError> {
-    let address = options.listen.or_else(|| directory.address().map(NodeAddress::to_listen));
-    let address = address.ok_or_else(|| ExitError::setup("no address to listen at: give --listen"))?;
-    let needs_encryption = |address: &SocketAddr| !address.ip().is_loopback() && !options.insecure_no_tls;
-    if needs_encryption(&address) && options.keys.is_none() {
-        let advice = "give the node a certificate with --tls (see `keelfs keys --help`), use a loopback address";
-        return Err(unencrypted(address, advice));
-    }
-    if let Some(cs733) = options.cs733_listen.filter(needs_encryption) {
-        return Err(unencrypted(cs733, "the cs733 protocol has no encryption: use a loopback address"));
-    }
-    Ok(address)
-}
-
-fn unencrypted(address: SocketAddr, advice: &str) -> ExitError {
-    ExitError::setup(format!(
-        "cannot listen at {address}: other machines can reach it, and nothing would be encrypted or authenticated; \
-         {advice}, or give --insecure-no-tls on a network that you trust"
-    ))
-}
-
 /// Fails if the node was given the certificate of a client, which its peers would not accept.
 pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
@@ -509,60 +462,6 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
              directory with --tls",
         )),
     }
-}
-
-/// Listen at the address of the node. If this fails, the cluster may have changed that address while the node was down.
-/// Then ask the other members for the new address, listen there, and record it.
-async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<(SocketAddr, TcpListener), ExitError> {
-    let address = listen_address(directory, options)?;
-    let bind_error = match bind_for_peers(address, directory, options).await {
-        Ok(listener) => return Ok((address, listener)),
-        // The operator has chosen this address, so no other one is tried.
-        Err(error) if options.listen.is_some() => return Err(error),
-        Err(error) => error,
-    };
-
-    let Some(node_address) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(bind_error) };
-    let moved = directory.moved_to(node_address.clone());
-    let new_address = listen_address(&moved, options)?;
-    let listener = bind_for_peers(new_address, &moved, options).await?;
-    directory.record_move(node_address)?;
-    Ok((new_address, listener))
-}
-
-async fn bind_for_peers(
-    address: SocketAddr,
-    directory: &DataDirectory,
-    options: &NodeOptions,
-) -> Result<TcpListener, ExitError> {
-    // An address from `--listen` is used exactly as given. But if the members know this node by a host name, they may
-    // resolve that name to an IPv6 address, so the node may have to listen on IPv6 addresses too.
-    let with_ipv6 = match (options.listen, directory.address()) {
-        (None, Some(member_address)) => member_address.needs_ipv6(options.keys.is_some()).await,
-        _ => false,
-    };
-    bind(address, with_ipv6, "peers and clients", directory).await
-}
-
-/// Listen at `address`. If that is 0.0.0.0, `with_ipv6` adds all IPv6 addresses. `purpose` and `directory` only serve
-/// the error message.
-async fn bind(
-    address: SocketAddr,
-    with_ipv6: bool,
-    purpose: &str,
-    directory: &DataDirectory,
-) -> Result<TcpListener, ExitError> {
-    crate::net::listen(address, with_ipv6).await.map_err(|error| {
-        let advice = match error.kind() {
-            ErrorKind::AddrInUse => "; `ss -ltnp` shows the program that uses this port",
-            _ => "",
-        };
-        let data = directory.path.display();
-        let node = directory.node;
-        ExitError::failed(format!(
-            "cannot listen for {purpose} at {address}: {error}. {data} holds node {node}: is it the right directory?{advice}"
-        ))
-    })
 }
 
 /// Open the log. Also returns the identity with which this start asks the other members for admission. That identity

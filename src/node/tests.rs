@@ -3,8 +3,9 @@
 use super::*;
 use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
 use crate::log::disk::damage::damage_bytes;
-use crate::net::NodeId;
+use crate::net::{NodeAddress, NodeId};
 use crate::proxy::Failure;
+use crate::raft::Timing;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;

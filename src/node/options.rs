@@ -1,0 +1,34 @@
+//! What the operator chooses for one run of a node. The node's identity and members are in its data directory.
+
+use crate::monitor;
+use crate::net::Keys;
+use crate::raft::{Timing, Tuning};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// How to run a node. Its data directory must be initialised.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    pub data: PathBuf,
+    /// Where to listen. `None`: at the node's own address in the membership.
+    pub listen: Option<SocketAddr>,
+    /// Serve the cs733 text protocol here.
+    pub cs733_listen: Option<SocketAddr>,
+    /// Where the tree is mounted beside this node; shown in its status.
+    pub mounts: Vec<PathBuf>,
+    pub timing: Timing,
+    /// The node's certificate; then peers and clients need one too. `None`: nothing is encrypted or authenticated.
+    pub keys: Option<Keys>,
+    /// Allow connections from other machines although they are neither encrypted nor authenticated.
+    pub insecure_no_tls: bool,
+    /// How fast the scrub reads; 0 disables it.
+    pub scrub_bytes_per_second: u64,
+    /// Serve metrics here.
+    pub metrics: Option<monitor::Options>,
+}
+
+impl NodeOptions {
+    pub(super) fn tuning(&self) -> Tuning {
+        Tuning { scrub_bytes_per_second: self.scrub_bytes_per_second, ..Tuning::default() }
+    }
+}
