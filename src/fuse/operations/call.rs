@@ -3,6 +3,7 @@
 //! Each request gets a [`Call`], and the other files of this folder add the operations as its methods. The methods here
 //! send their queries and commands, and turn the proxy's failures into error numbers.
 
+use super::fencing::Through;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::files::handles::Handles;
 use crate::kernel_cache::inodes::KernelInodes;
@@ -84,8 +85,7 @@ impl Call {
     /// Submit a command without a body, unless the caller is fenced. Unlike [`Call::submit`], this returns the failure
     /// itself, for operations that handle some refusals.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
-        // `None`: the change goes through no open file.
-        self.submit_unless_fenced(None, command, Bytes::new()).await
+        self.submit_unless_fenced(Through::NoHandle, command, Bytes::new()).await
     }
 
     pub async fn submit(&self, command: Command) -> Result<Reply, Errno> {
@@ -93,7 +93,7 @@ impl Call {
     }
 
     pub async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Errno> {
-        let reply = self.submit_unless_fenced(None, command, body).await;
+        let reply = self.submit_unless_fenced(Through::NoHandle, command, body).await;
         reply.map_err(|failure| of_failure(&failure, CallKind::Change))
     }
 

@@ -15,8 +15,10 @@
 //!    holders. The change of any other caller is sent again, bound to the next session.
 
 use super::failure::FENCED;
+use super::inspection::Unfinished;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::lineage::Lineage;
+use crate::fencing::holders::LocalHolder;
 use crate::fencing::losses::IDENTIFY_TIME;
 use crate::mounted::Mounted;
 use crate::operations::call::Call;
@@ -26,49 +28,41 @@ use keelfs_fs::{Command, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::Failure;
 use std::time::Instant;
 
-/// The open file through which a caller makes a change.
+/// Whether a caller makes its change through an open file.
 #[derive(Clone, Copy)]
-pub(in crate::operations) struct OpenHandle {
-    pub ino: Ino,
-    pub handle: u64,
+pub(in crate::operations) enum Through {
+    Handle { ino: Ino, handle: u64 },
+    NoHandle,
 }
 
 /// The session in which a caller may make a change.
 #[derive(Clone, Copy)]
 pub(in crate::operations) enum Permit {
-    /// No program of this mount holds a lock, so the session does not matter.
+    /// No program of this mount holds a lock or has lost one, so the session does not matter.
     AnySession,
     /// Only this session. If it ends, the caller is checked again, and may get a permit for the next one.
-    Session(SessionId),
+    LiveSession(SessionId),
     /// Only this session, in which the caller's handle has locks. If it ends, the change fails.
     SessionOfLocks(SessionId),
 }
 
-impl Permit {
-    pub(in crate::operations) fn session(self) -> Option<SessionId> {
-        match self {
-            Permit::AnySession => None,
-            Permit::Session(session) | Permit::SessionOfLocks(session) => Some(session),
-        }
-    }
-}
-
 impl Call {
-    /// Submit a change, if the caller [may write](Call::may_write).
+    /// Submit a change, if the caller [gets a permit](Call::permit_change).
     pub(in crate::operations) async fn submit_unless_fenced(
         &self,
-        through: Option<OpenHandle>,
+        through: Through,
         command: Command,
         body: Bytes,
     ) -> Result<Reply, Failure> {
         loop {
-            let permit = self.may_write(through).await?;
-            if let Some(open) = through {
+            let permit = self.permit_change(through).await?;
+            if let Through::Handle { ino, .. } = through {
                 // The close of a changed file is reported to the programs that watch the tree.
-                self.handles().note_written(open.ino);
+                self.handles().note_written(ino);
             }
-            let Some(session) = permit.session() else {
-                return self.proxy().submit(self.credentials, command, body, self.deadline).await;
+            let session = match permit {
+                Permit::AnySession => return self.proxy().submit(self.credentials, command, body, self.deadline).await,
+                Permit::LiveSession(session) | Permit::SessionOfLocks(session) => session,
             };
             let submitted =
                 self.proxy().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
@@ -88,41 +82,52 @@ impl Call {
         }
     }
 
-    /// Check that the caller may make a change, and return in which session. `through`: the open file that it uses.
-    ///
-    /// A caller is also fenced if write-behind has lost its queued changes. This function checks the losses that the
-    /// mount has *inherited* from an earlier mount at the same path. If this mount uses write-behind itself, the proxy
-    /// checks all losses instead, because a loss can still happen while the new change waits in the queue.
-    pub(in crate::operations) async fn may_write(&self, through: Option<OpenHandle>) -> Result<Permit, Failure> {
-        let fencing = &self.mounted.fencing;
+    /// Check that the caller may make a change, and return in which session.
+    pub(in crate::operations) async fn permit_change(&self, through: Through) -> Result<Permit, Failure> {
+        // A caller is also fenced if write-behind has lost its queued changes. If this mount uses write-behind, the
+        // proxy checks that, because a loss can still happen while the new change waits in the queue. That leaves the
+        // losses of an earlier mount at the same path.
         self.check_inherited_losses().await?;
 
-        if let Some(OpenHandle { ino, handle }) = through {
+        if let Through::Handle { ino, handle } = through {
             // A thread of the kernel, as for a loop device, belongs to no program. It is fenced by its handle instead,
             // if write-behind has lost changes of the file since the handle was opened.
             self.check_kernel_worker(ino, handle).await.or(Err(FENCED))?;
-            // A handle with locks may make changes only in the session of those locks.
             if let Some(session) = self.session_of_locks(ino, handle).await? {
-                // The locks of this handle are valid, but the caller may have lost a lock on another file.
-                self.check_no_lost_lock(session, Some(ino)).await?;
-                return Ok(Permit::SessionOfLocks(session));
+                return self.permit_under_lock(ino, session).await;
             }
         }
+        self.permit_without_lock(through).await
+    }
 
-        // Any other change is bound to the live session if some program of this mount holds a lock, or has lost one.
-        let (permit, lost_holders) = if fencing.has_holders() {
-            let session = self.proxy().session(self.deadline).await?;
-            self.check_no_lost_lock(session, None).await?;
-            (Permit::Session(session), fencing.lost_holders(session))
-        } else {
-            (Permit::AnySession, Vec::new())
-        };
+    /// Permit a change through a handle that has locks on the file `ino` in the live `session`. The caller may still
+    /// have lost a lock on another file.
+    async fn permit_under_lock(&self, ino: Ino, session: SessionId) -> Result<Permit, Failure> {
+        let mut lost_elsewhere = self.mounted.fencing.lost_holders(session);
+        lost_elsewhere.retain(|holder| holder.ino != ino);
+        self.check_no_lost_lock(lost_elsewhere, session).await?;
+        Ok(Permit::SessionOfLocks(session))
+    }
 
-        // A handle that was open when its holder lost a lock stays fenced, even after the unlock.
-        if through.is_some_and(|open| fencing.open_files().is_fenced(open.ino, open.handle, &lost_holders)) {
-            return Err(self.fail_for_lost_lock());
+    /// Permit a change through no handle, or through one without locks.
+    async fn permit_without_lock(&self, through: Through) -> Result<Permit, Failure> {
+        let fencing = &self.mounted.fencing;
+        if !fencing.has_holders() {
+            self.check_handle_not_fenced(through, &[])?;
+            return Ok(Permit::AnySession);
         }
-        Ok(permit)
+        let session = self.proxy().session(self.deadline).await?;
+        self.check_no_lost_lock(fencing.lost_holders(session), session).await?;
+        self.check_handle_not_fenced(through, &fencing.lost_holders(session))?;
+        Ok(Permit::LiveSession(session))
+    }
+
+    /// Fails if the handle was open when its holder lost a lock. Such a handle stays fenced even after the unlock, when
+    /// the holder is no longer among the `lost` ones.
+    fn check_handle_not_fenced(&self, through: Through, lost: &[LocalHolder]) -> Result<(), Failure> {
+        let Through::Handle { ino, handle } = through else { return Ok(()) };
+        let is_fenced = self.mounted.fencing.open_files().is_fenced(ino, handle, lost);
+        if is_fenced { Err(self.fail_for_lost_lock()) } else { Ok(()) }
     }
 
     /// Fails if this handle has lost its locks. Such a handle must not read either, because others may be writing.
@@ -138,12 +143,10 @@ impl Call {
         if is_live { Ok(Some(taken_in)) } else { Err(self.fail_for_lost_lock()) }
     }
 
-    /// Fails if the caller relies on a lock of a session before `session`. `relocked` is the file that the caller is
-    /// changing, if it does so under a lock of `session`. A lost lock on that same file does not count.
-    async fn check_no_lost_lock(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
+    /// Fails if the caller relies on the lock of one of the `lost` holders. `session` is the live one.
+    async fn check_no_lost_lock(&self, mut lost: Vec<LocalHolder>, session: SessionId) -> Result<(), Failure> {
         // A holder that has unlocked or closed its file no longer relies on the lost lock.
-        let mut lost = self.mounted.fencing.lost_holders(session);
-        lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
+        lost.retain(|holder| self.mounted.locks.holds(holder.ino, holder.requester));
         if lost.is_empty() {
             return Ok(());
         }
@@ -152,7 +155,7 @@ impl Call {
         let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
         let deadline = self.deadline.min(Instant::now() + IDENTIFY_TIME);
         // A caller that cannot be identified in time is fenced.
-        let lost_lock = self.read_proc(deadline, find).await.ok_or(FENCED)?;
+        let lost_lock = self.read_proc(deadline, find).await.map_err(|Unfinished| FENCED)?;
         let Some(Ino(number)) = lost_lock else { return Ok(()) };
 
         let message = format!(

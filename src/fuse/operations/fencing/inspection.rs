@@ -12,16 +12,22 @@ use crate::operations::call::Call;
 use keelfs_fs::{Ino, SessionId};
 use std::time::Instant;
 
+/// A reading of `/proc` has brought no result by its deadline.
+pub(super) struct Unfinished;
+
 impl Call {
-    /// Run something that reads `/proc` on a thread that may block. `None`: it has not ended in time.
+    /// Run something that reads `/proc` on a thread that may block.
     pub(super) async fn read_proc<T: Send + 'static>(
         &self,
         deadline: Instant,
-        look: impl FnOnce(&Mounted) -> T + Send + 'static,
-    ) -> Option<T> {
+        read: impl FnOnce(&Mounted) -> T + Send + 'static,
+    ) -> Result<T, Unfinished> {
         let mounted = self.mounted.clone();
-        let looking = self.mounted.runtime.spawn_blocking(move || look(&mounted));
-        tokio::time::timeout_at(deadline.into(), looking).await.ok()?.ok()
+        let reading = self.mounted.runtime.spawn_blocking(move || read(&mounted));
+        match tokio::time::timeout_at(deadline.into(), reading).await {
+            Ok(Ok(result)) => Ok(result),
+            _ => Err(Unfinished),
+        }
     }
 }
 

@@ -44,7 +44,7 @@ impl Call {
     /// A call through this handle has failed with `errno`. If the cluster has deleted the open file, record that the
     /// caller has lost changes: whatever it has written to the file is gone. An open file without a name is kept only
     /// by the session in which it was opened, so the cluster deletes such a file when that session ends.
-    pub(in crate::operations) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
+    pub(in crate::operations) fn record_loss_if_deleted(&self, ino: Ino, handle: u64, errno: Errno) {
         // A deleted inode causes `ESTALE`. But an alias is a file in a snapshot, where the caller had no changes.
         if errno != Errno::ESTALE || is_alias(ino) {
             return;

@@ -15,6 +15,7 @@
 //! harm another mount, and the other programs of this mount need them.
 
 use super::failure::FENCED;
+use super::inspection::Unfinished;
 use crate::callers::lineage::Lineage;
 use crate::fencing::open_files::Mapper;
 use crate::mounted::Mounted;
@@ -34,7 +35,7 @@ const INSPECTION_TIME: Duration = Duration::from_secs(2);
 pub(in crate::operations) enum PagesError {
     /// The pages were not fenced, but the session ended before the cluster got them. Their mappers may have lost a lock
     /// with that session, so the next try must check the pages again.
-    CheckOutdated,
+    SessionEnded,
     Failed(Failure),
 }
 
@@ -45,10 +46,20 @@ impl From<Failure> for PagesError {
 }
 
 impl Call {
-    /// Record the new mappers of this file, with their ancestors from `/proc`. The kernel does not report `mmap`, so
-    /// this is called when pages of the file are used. For each handle that is open for reading and writing, two count
-    /// as mappers: the process that has opened the handle, and `reader`, if that thread now reads pages through it.
-    pub(in crate::operations) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
+    /// Record the processes that have opened this file for reading and writing as its mappers. The kernel does not
+    /// report `mmap`, so this is called when pages of the file are used.
+    pub(in crate::operations) async fn record_openers_as_mappers(&self, ino: Ino) {
+        self.record_mappers(ino, None).await;
+    }
+
+    /// As [`Call::record_openers_as_mappers`]. The caller, which now uses pages through `handle`, counts as a mapper
+    /// too if that handle is open for reading and writing.
+    pub(in crate::operations) async fn record_caller_and_openers_as_mappers(&self, ino: Ino, handle: u64) {
+        self.record_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
+    }
+
+    /// Record each mapper that is new, with its ancestors from `/proc`.
+    async fn record_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
             // A `Lineage` is a process with its ancestors. The mapper may have ended since its request, and then gets
             // an empty one, which relies on no lock.
@@ -56,7 +67,7 @@ impl Call {
                 mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };
             // After a timeout, the reading goes on in the background, and adds the mapper later.
-            self.read_proc(Instant::now() + INSPECTION_TIME, add).await;
+            let _ = self.read_proc(Instant::now() + INSPECTION_TIME, add).await;
         }
     }
 
@@ -69,7 +80,7 @@ impl Call {
         deadline: Instant,
     ) -> Result<Reply, PagesError> {
         let session = self.proxy().session(deadline).await?;
-        self.check_pages(ino, session).await?;
+        self.check_pages_not_fenced(ino, session).await?;
 
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
@@ -79,18 +90,21 @@ impl Call {
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(has_lost_guard.clone(), submitted).await {
             Err(_) if has_lost_guard() => Err(FENCED.into()),
-            Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::CheckOutdated),
+            Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::SessionEnded),
             outcome => Ok(outcome?),
         }
     }
 
     /// Fails if a process that has mapped this file has lost a lock of an earlier session.
-    pub(in crate::operations) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
+    pub(in crate::operations) async fn check_pages_not_fenced(
+        &self,
+        ino: Ino,
+        session: SessionId,
+    ) -> Result<(), Failure> {
         let open_files = self.mounted.fencing.open_files();
         let lost = self.mounted.fencing.lost_holders(session);
-        // `lost` has the holders on this mount whose locks belong to an earlier session. Mark the open files that these
-        // holders have mapped, and then see whether this file is marked. A mark also remains from a holder that has
-        // since unlocked, because its stores may still be in the pages.
+        // Mark the open files that the holders of lost locks have mapped. A mark remains after its holder has unlocked,
+        // because the holder's stores may still be in the pages.
         for holder in &lost {
             open_files.fence_pages(holder);
         }
@@ -106,8 +120,9 @@ impl Call {
         let relies_on_lost_lock = move |mounted: &Mounted| {
             mappers.iter().any(|mapper| mounted.lost_lock_of(mapper, &lost, session).is_some())
         };
-        // If that takes too long, the pages count as fenced.
-        let is_fenced = self.read_proc(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await.unwrap_or(true);
-        if is_fenced { Err(FENCED) } else { Ok(()) }
+        match self.read_proc(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await {
+            Ok(false) => Ok(()),
+            Ok(true) | Err(Unfinished) => Err(FENCED),
+        }
     }
 }
