@@ -12,7 +12,8 @@
 //! is lost meanwhile, the mount makes new attempts until the lock is granted or the caller gets a signal.
 
 use super::attempt::Attempt;
-use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, QUERY_INTERVAL, SIGNAL_INTERVAL};
+use super::queued::QueuedRequest;
+use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, POLL_PAUSE, SIGNAL_INTERVAL};
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::waiting::Signal;
 use crate::locks::{Begin, Requester};
@@ -47,19 +48,21 @@ impl Call {
             if request.wait && signal.initialized() {
                 return Err(Errno::EINTR);
             }
-            tokio::time::sleep(QUERY_INTERVAL).await;
+            tokio::time::sleep(POLL_PAUSE).await;
         }
     }
 
-    /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the
-    /// deadline.
+    /// Wait until no release on the inode is in progress. A request that waits for its lock can be interrupted by a
+    /// signal, and any other ends at its deadline.
     async fn wait_for_releases(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
+        let released = || self.mounted.locks.wait_for_releases(request.ino);
+        if !request.wait {
+            return tokio::time::timeout_at(self.deadline.into(), released()).await.or(Err(Errno::ETIMEDOUT));
+        }
         loop {
-            let until = if request.wait { Instant::now() + SIGNAL_INTERVAL } else { self.deadline };
-            let released = self.mounted.locks.wait_for_releases(request.ino);
-            match tokio::time::timeout_at(until.into(), released).await {
+            let next_signal_check = Instant::now() + SIGNAL_INTERVAL;
+            match tokio::time::timeout_at(next_signal_check.into(), released()).await {
                 Ok(()) => return Ok(()),
-                Err(_) if !request.wait => return Err(Errno::ETIMEDOUT),
                 Err(_) if signal.initialized() => return Err(Errno::EINTR),
                 Err(_) => {}
             }
@@ -73,7 +76,7 @@ impl Call {
         // All mappings of a file on this mount share its pages. If a process with such a mapping has lost a lock, the
         // mount refuses to write any of these pages back. A new holder's stores into them would be lost too, so refuse
         // the lock.
-        self.check_pages(request.ino, session).await?;
+        self.check_pages_not_fenced(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };
         // A cancel by another thread can make this request look granted. To notice that, `await_grant` needs the
@@ -99,13 +102,13 @@ impl Call {
         let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
-            Ok(Reply::Waiting) => self.await_grant(request, session, cancels_before, signal).await,
+            Ok(Reply::Waiting) => self.await_grant(&QueuedRequest { request, session, cancels_before }, signal).await,
             Ok(_) => Ok(AttemptOutcome::Held),
             // The next attempt finds out whether this handle held locks in that session.
             Err(Failure::Refused(Refusal::SessionEnded)) => Ok(AttemptOutcome::Retry),
             Err(failure) => Err(failure),
         };
-        attempt.end(&outcome);
+        attempt.record_outcome(&outcome);
         outcome
     }
 }

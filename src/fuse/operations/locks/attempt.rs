@@ -26,65 +26,66 @@ pub(super) struct Attempt {
     mounted: Arc<Mounted>,
     request: LockRequest,
     requester: Requester,
-    /// Sends the command. `None`: it has returned its reply.
-    task: Option<BoxFuture<'static, Result<Reply, Failure>>>,
-    /// The outcome is recorded in the lock table.
-    ended: bool,
+    stage: Stage,
+}
+
+/// How far an attempt has got. If it is dropped before `Recorded`, its request is abandoned.
+enum Stage {
+    InFlight(BoxFuture<'static, Result<Reply, Failure>>),
+    /// The command has ended. The request may still wait in the queue.
+    Replied,
+    /// The lock table has the outcome.
+    Recorded,
 }
 
 impl Attempt {
     pub(super) fn start(call: &Call, request: LockRequest, requester: Requester, deadline: Instant) -> Attempt {
         let credentials = call.credentials;
         let mounted = call.mounted.clone();
-        let task = Box::pin(async move {
+        let submission = Box::pin(async move {
             if request.is_claimed {
                 mounted.claim(request.ino, requester.session, deadline).await?;
                 // The claim ends with the session, and the cluster will not see this command. So check that the session
                 // is still alive.
                 mounted.proxy.confirm_session(requester.session, deadline).await?;
-                return mounted.under_claim(requester.session, &request.command());
+                return mounted.apply_under_claim(requester.session, &request.command());
             }
             mounted.submit_lock(requester.session, credentials, request.command(), deadline).await
         });
-        Attempt { mounted: call.mounted.clone(), request, requester, task: Some(task), ended: false }
+        Attempt { mounted: call.mounted.clone(), request, requester, stage: Stage::InFlight(submission) }
     }
 
-    /// Record the outcome in the lock table.
-    ///
-    /// If the outcome of a waiting request is unknown, nothing is recorded. The drop of this attempt then cancels the
-    /// request and releases its lock, before the next attempt begins.
-    pub(super) fn end(&mut self, outcome: &Result<AttemptOutcome, Failure>) {
-        let holds = match outcome {
-            Ok(AttemptOutcome::Held) => true,
-            Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => false,
-            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
+    /// Send the command, and wait for its reply.
+    pub(super) async fn reply(&mut self) -> Result<Reply, Failure> {
+        let Stage::InFlight(submission) = &mut self.stage else { return Err(Failure::Unknown) };
+        let reply = submission.await;
+        self.stage = Stage::Replied;
+        reply
+    }
+
+    /// Record the outcome in the lock table, unless the request must be abandoned.
+    pub(super) fn record_outcome(&mut self, outcome: &Result<AttemptOutcome, Failure>) {
+        let granted_range = match outcome {
+            Ok(AttemptOutcome::Held) => Some(self.request.range),
+            Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => None,
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => None,
+            // The request may be queued or granted. The drop of this attempt undoes either, before the next one begins.
             Err(_) if self.request.wait => return,
             // The cluster may have granted the lock. Count it as held, so that the close of the file releases it.
-            Err(_) => true,
+            Err(_) => Some(self.request.range),
         };
-        self.ended = true;
-        self.mounted.locks.end(self.request.ino, self.requester, holds.then_some(self.request.range));
-        if holds {
+        self.stage = Stage::Recorded;
+        self.mounted.locks.end(self.request.ino, self.requester, granted_range);
+        if granted_range.is_some() {
             self.mounted.fencing.add_holder(self.request.ino, self.requester, self.request.pid);
         }
         self.mounted.release_unused_claim(self.request.ino);
     }
 
-    pub(super) async fn reply(&mut self) -> Result<Reply, Failure> {
-        let Some(task) = &mut self.task else { return Err(Failure::Unknown) };
-        let reply = task.await;
-        self.task = None;
-        reply
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        if self.ended {
-            return;
-        }
+    /// Undo the request in the background.
+    fn abandon(&mut self) {
         let mounted = self.mounted.clone();
-        let task = self.task.take();
+        let stage = std::mem::replace(&mut self.stage, Stage::Recorded);
         let request = self.request;
         let requester = self.requester;
         // New requests on the inode wait until this one is undone, as they wait for any release.
@@ -92,11 +93,11 @@ impl Drop for Attempt {
         mounted.locks.abandon(request.ino, requester);
         let runtime = mounted.runtime.clone();
         runtime.spawn(async move {
-            if let Some(task) = task {
+            if let Stage::InFlight(submission) = stage {
                 // The command must end before it is cancelled. The reply to the cancel tells whether it got the lock.
-                let _ = task.await;
+                let _ = submission.await;
             }
-            mounted.undo(request, requester).await;
+            mounted.cancel_and_unlock(request, requester).await;
             mounted.release_unused_claim(request.ino);
             mounted.locks.release_ended(request.ino);
             mounted.fencing.remove_former_holders(request.ino);
@@ -104,15 +105,24 @@ impl Drop for Attempt {
     }
 }
 
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        match self.stage {
+            Stage::InFlight(_) | Stage::Replied => self.abandon(),
+            Stage::Recorded => {}
+        }
+    }
+}
+
 impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
-    async fn undo(&self, request: LockRequest, requester: Requester) {
+    async fn cancel_and_unlock(&self, request: LockRequest, requester: Requester) {
         // A cancel also ends the waits of the owner's other threads for this range. Those threads compare the count of
         // cancels before and after their wait, so that they do not mistake its end for a grant.
         self.locks.count_cancel();
         let submit = async |command| {
             if request.is_claimed {
-                self.under_claim(requester.session, &command).ok()
+                self.apply_under_claim(requester.session, &command).ok()
             } else {
                 self.submit_until_done(command).await
             }

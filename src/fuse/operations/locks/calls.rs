@@ -32,19 +32,22 @@ impl Call {
         released.map_err(|_| Errno::ETIMEDOUT)?;
         let session = self.proxy().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
-        let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
-        // On a file that needs a claim, there is a conflict with another mount if the cluster would refuse the claim
-        // (`CLAIMANT`, `CLAIMED` and `CLAIM_MODE` are its owner, range and mode). Otherwise there may be one with a
-        // program of this mount.
-        let holder = if self.mounted.locks.needs_claim(ino, owner) {
-            let wanted = LockHolder { session, owner, range, mode, pid: 0 };
-            let on_this_mount = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
-            let on_other_mount = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
-            on_other_mount.or(on_this_mount.map_err(|refusal| of_refusal(&refusal))?)
+
+        let conflict = if self.mounted.locks.needs_claim(ino, owner) {
+            self.conflict_under_claim(ino, LockHolder { session, owner, range, mode, pid: 0 }).await?
         } else {
-            test(owner, range, mode).await?
+            self.ask(ask::test_lock(ino, session, owner, range, mode)).await?
         };
-        Ok(holder.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
+        Ok(conflict.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
+    }
+
+    /// The first conflict with the `wanted` lock on a file that needs a claim: a lock of another mount that would
+    /// prevent the claim, or else the lock of a program of this mount.
+    async fn conflict_under_claim(&self, ino: Ino, wanted: LockHolder) -> Result<Option<LockHolder>, Errno> {
+        let on_this_mount = self.mounted.locks.with_claimed(wanted.session, |locks| locks.test(ino, wanted));
+        let test_claim = ask::test_lock(ino, wanted.session, CLAIMANT, CLAIMED, CLAIM_MODE);
+        let on_other_mount = self.ask(test_claim).await?;
+        Ok(on_other_mount.or(on_this_mount.map_err(|refusal| of_refusal(&refusal))?))
     }
 
     /// Lock or unlock a range. `signal` is set when the caller gets a signal.
@@ -66,7 +69,7 @@ impl Call {
         let last_grant = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
             // If the session has ended, its locks have ended too, so the unlock has nothing left to do.
-            match self.mounted.under_claim(self.proxy().live_session(), &request.command()) {
+            match self.mounted.apply_under_claim(self.proxy().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }

@@ -34,7 +34,7 @@ impl Mounted {
     }
 
     /// Apply a lock command to the locks that the mount keeps under its claims.
-    pub(super) fn under_claim(&self, session: SessionId, command: &Command) -> Result<Reply, Failure> {
+    pub(super) fn apply_under_claim(&self, session: SessionId, command: &Command) -> Result<Reply, Failure> {
         Ok(self.locks.with_claimed(session, |locks| locks.apply(session, command))?)
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How long a wait for a lock may go on without noticing a signal.
 pub(super) const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between two attempts to get a lock, and between two checks whether a wait on a claimed file has ended.
-pub(super) const QUERY_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(5);
 /// Time limit of one attempt to release locks or to queue for one.
 pub(super) const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 
