@@ -27,7 +27,7 @@ impl Call {
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
         let command = Command::Allocate { ino, mode, offset, length };
-        let allocated: Attributes = typed(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
+        let allocated: Attributes = typed(self.submit_through_handle(ino, handle, command, Bytes::new()).await?)?;
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
             // The mount remembers recent writes, to copy them into pages that the kernel writes back. Forget the writes
             // in this range, or their bytes could return.
@@ -36,10 +36,9 @@ impl Call {
             // them meanwhile. So the pages must count as outdated.
             self.inodes().with(ino, |inode| inode.note_hole(self.tid));
         }
-        // With the reply, the kernel raises its size of the file to `min_size`. Bring its cache up to date for that,
-        // and then sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
+        // With the reply, the kernel raises its size of the file to `min_size`. Bring its cache up to date for that.
         self.prepare_change_reply(ino, Some(&allocated), min_size).await;
-        self.sync_for(ino, handle).await
+        self.sync_if_synchronous(ino, handle).await
     }
 
     /// An allocation reserves nothing. But a large allocation fails at once if it exceeds the free space.

@@ -83,7 +83,11 @@ impl Call {
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
             self.write_back_pages(ino).await;
         }
-        let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
+        let command = Command::SetAttributes { ino, changes };
+        let changed = match handle {
+            Some(handle) => self.submit_through_handle(ino, handle, command, Bytes::new()).await?,
+            None => self.submit(command).await?,
+        };
         let attributes: Attributes = typed(changed)?;
         match size {
             None => {

@@ -16,52 +16,61 @@ use keelfs_proxy::ask::Copied;
 /// The most bytes that the reply to `copy_file_range` can report: its count has 32 bits. Rounded down to whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 
+/// How a range is copied.
+enum CopyMethod {
+    /// By the command `CopyRange`.
+    InCluster,
+    /// By a queued write of these bytes, which the mount has read from the source.
+    Write(Bytes),
+}
+
 impl Call {
     /// `copy_file_range(2)`. Returns the number of copied bytes. If it is less than `length`, the caller continues with
     /// another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
         // The source may be in `.snapshots`, where the kernel has other inode numbers than the cluster.
         let from = Position { ino: self.cluster_ino(from.ino), ..from };
-        let command = Command::CopyRange {
-            from: from.ino,
-            from_offset: from.offset,
-            to: to.ino,
-            to_offset: to.offset,
-            length: length.min(COPY_BYTES_MAX),
-        };
-        // The cluster copies the range itself, unless a write of the same bytes is faster.
-        let Copied(bytes) = match self.small_source(from, to, length).await? {
-            Some(data) if data.is_empty() => return Ok(0),
-            Some(data) => {
+        let Copied(bytes) = match self.choose_copy_method(from, to, length).await? {
+            CopyMethod::Write(data) if data.is_empty() => return Ok(0),
+            CopyMethod::Write(data) => {
                 let write = Command::Write { ino: to.ino, offset: to.offset, length: data.len() as u32 };
-                self.change(to.ino, Some(to_handle), write, data.clone()).await?;
+                self.submit_through_handle(to.ino, to_handle, write, data.clone()).await?;
                 Copied(data.len() as u64)
             }
-            None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
+            CopyMethod::InCluster => {
+                let copy = Command::CopyRange {
+                    from: from.ino,
+                    from_offset: from.offset,
+                    to: to.ino,
+                    to_offset: to.offset,
+                    length: length.min(COPY_BYTES_MAX),
+                };
+                typed(self.submit_through_handle(to.ino, to_handle, copy, Bytes::new()).await?)?
+            }
         };
         // With the reply, the kernel raises its size of the target to the end of the copied bytes, if there are any.
         // Bring its cache up to date for that. `None`: the reply to `CopyRange` has no attributes to pass on.
         let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.prepare_change_reply(to.ino, None, min_size).await;
-        // This syncs only if the target was opened with `O_SYNC` or `O_DSYNC`.
-        self.sync_for(to.ino, to_handle).await?;
+        self.sync_if_synchronous(to.ino, to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
-    /// The bytes to write, if a queued write can replace the copy. `None`: the cluster must copy the range.
-    ///
-    /// The mount must write behind, and the source must be another file than the target. The source must also fit into
-    /// the body of one command, and have no holes, which a write would fill with zeros.
-    async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
-        if !self.mounted.writes_behind() || from.ino == to.ino {
-            return Ok(None);
+    /// Choose a write if it can replace the copy, and then read its bytes.
+    async fn choose_copy_method(&self, from: Position, to: Position, length: u64) -> Result<CopyMethod, Errno> {
+        let is_same_file = from.ino == to.ino;
+        if !self.mounted.writes_behind() || is_same_file {
+            return Ok(CopyMethod::InCluster);
         }
         let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;
-        if size > BODY_BYTES_MAX as u64 || allocated != size {
-            return Ok(None);
+        let exceeds_one_command = size > BODY_BYTES_MAX as u64;
+        // A write would fill the holes with zeros.
+        let has_holes = allocated != size;
+        if exceeds_one_command || has_holes {
+            return Ok(CopyMethod::InCluster);
         }
         let length = length.min(BODY_BYTES_MAX as u64) as u32;
         let read = self.proxy().read(from.ino, from.offset, length, self.deadline).await;
-        read.map(Some).map_err(|failure| of_failure(&failure, CallKind::Change))
+        read.map(CopyMethod::Write).map_err(|failure| of_failure(&failure, CallKind::Change))
     }
 }

@@ -6,13 +6,13 @@
 
 use super::position::Position;
 use crate::abi::errno::{CallKind, of_failure};
-use crate::fencing::open_files::Mapper;
 use crate::files::overlay::PageRead;
 use crate::operations::call::Call;
 use crate::operations::coherence::SizeAtRead;
 use bytes::Bytes;
 use fuser::Errno;
-use keelfs_proxy::Freshness;
+use keelfs_fs::Ino;
+use keelfs_proxy::{Failure, Freshness};
 
 /// How often pages are read at most, if the file grows each time before the reply is sent. A file may grow without
 /// pause, so the last try is returned even if it is outgrown too. The kernel's size may then be too low until the
@@ -29,33 +29,45 @@ impl Call {
         length: u32,
         page_read: Option<PageRead>,
     ) -> Result<Bytes, Errno> {
-        let Position { ino, offset } = from;
-        self.check_may_read(ino, handle).await?;
-        // A read of pages may come from a mapping. Record its process, in case that process later loses a lock.
-        if page_read.is_some() {
-            self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
-        }
-
-        let failed = |failure| {
-            let errno = of_failure(&failure, CallKind::Query);
-            self.note_failed_handle(ino, handle, errno);
-            errno
+        self.check_may_read(from.ino, handle).await?;
+        let read = match page_read {
+            None => self.read_direct(from, length).await,
+            Some(ref page_read) => self.read_pages(from, handle, length, page_read).await,
         };
+        read.map_err(|failure| self.report_failed_read(from.ino, handle, &failure))
+    }
+
+    /// Read into a buffer of the caller.
+    async fn read_direct(&self, from: Position, length: u32) -> Result<Bytes, Failure> {
         // For a file in `.snapshots`, the kernel has another inode number than the cluster.
+        let file = self.cluster_ino(from.ino);
+        match self.mounted.options.freshness {
+            Freshness::Linearizable => self.proxy().read(file, from.offset, length, self.deadline).await,
+            freshness @ (Freshness::Nearest | Freshness::Confirmed) => {
+                let (_, bytes) = self.proxy().read_as(file, from.offset, length, freshness, self.deadline).await?;
+                Ok(bytes)
+            }
+        }
+    }
+
+    /// Read into the kernel's page cache.
+    async fn read_pages(
+        &self,
+        from: Position,
+        handle: u64,
+        length: u32,
+        page_read: &PageRead,
+    ) -> Result<Bytes, Failure> {
+        let Position { ino, offset } = from;
+        // The read may come from a mapping. Record its process, in case that process later loses a lock.
+        self.record_caller_and_openers_as_mappers(ino, handle).await;
+
         let file = self.cluster_ino(ino);
         let freshness = self.mounted.options.freshness;
-        // The usual read needs only the bytes. A read of pages also needs the file's version, to tell later whether the
-        // pages are outdated. `read_as` returns that version, and also serves the other levels of consistency.
-        if page_read.is_none() && freshness == Freshness::Linearizable {
-            return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
-        }
-
         let mut tries = 0;
         loop {
-            let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
             // `head` has the version and the size that the file had when these bytes were read.
-            let (head, bytes) = read.map_err(failed)?;
-            let Some(page_read) = &page_read else { return Ok(bytes) };
+            let (head, bytes) = self.proxy().read_as(file, offset, length, freshness, self.deadline).await?;
             tries += 1;
             let is_short = bytes.len() < length as usize;
             if is_short {
@@ -64,9 +76,16 @@ impl Call {
                     continue;
                 }
             }
-            // Record that the pages now contain all writes up to this version.
+            // Record that the pages now contain all writes up to this version, to tell later whether they are outdated.
             page_read.completed(u64::from(length), &bytes, head.version);
             return Ok(bytes);
         }
+    }
+
+    /// The error number for the caller. If the file was deleted with the session that kept it, this records that loss.
+    fn report_failed_read(&self, ino: Ino, handle: u64, failure: &Failure) -> Errno {
+        let errno = of_failure(failure, CallKind::Query);
+        self.record_loss_if_deleted(ino, handle, errno);
+        errno
     }
 }

@@ -11,10 +11,9 @@
 use super::handle::{reads_pages, syncs};
 use super::position::{Position, WriteAt};
 use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
-use crate::fencing::open_files::Mapper;
 use crate::files::overlay::PendingWrite;
 use crate::operations::call::{Call, typed};
-use crate::operations::fencing::OpenHandle;
+use crate::operations::fencing::Through;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{Attributes, Command, Ino, Reply};
@@ -22,18 +21,18 @@ use keelfs_fs::{Attributes, Command, Ino, Reply};
 impl Call {
     /// Write data, and return its length.
     ///
-    /// `target` says where the data goes, and `at` where the kernel assumes that it goes. These can differ for an
+    /// `target` says where the data goes, and `assumed` where the kernel thinks that it goes. These can differ for an
     /// append: the kernel assumes the offset 100, but another mount has extended the file to 150 bytes. `pending` is
     /// this write's place in the overlay's queue, from [`WriteAt::register`].
     pub async fn write(
         &self,
-        at: Position,
+        assumed: Position,
         handle: u64,
         target: WriteAt,
         data: Bytes,
         pending: PendingWrite,
     ) -> Result<u32, Errno> {
-        let ino = at.ino;
+        let ino = assumed.ino;
         let length = u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?;
         // A write and a write-back of the same range must not be in flight together.
         let turn = tokio::time::timeout_at(self.deadline.into(), pending.wait_in_queue()).await;
@@ -43,22 +42,39 @@ impl Call {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
-                return self.write_back(Position { ino, offset }, data, &pending).await.map(|()| length);
+                self.write_back(Position { ino, offset }, data, &pending).await?;
+                return Ok(length);
             }
         };
         if reads_pages(handle) {
-            return Box::pin(self.write_through_pages(at, handle, command, data)).await.map(|()| length);
+            Box::pin(self.write_through_pages(assumed, handle, command, data)).await?;
+        } else {
+            self.write_direct(assumed, handle, command, data, pending).await?;
         }
-
-        // This is a direct write.
-        let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
-        // The overlay needs the offset where the data really went. For an append, these are the last `length` bytes of
-        // the file as the command has left it. But `prepare_change_reply` needs the end that the kernel has assumed,
-        // because the kernel raises its size of the file to that end.
-        let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
-        pending.completed(offset, written.version, written.size, data);
-        self.prepare_change_reply(ino, Some(&written), at.offset.saturating_add(length.into())).await;
         Ok(length)
+    }
+
+    /// A write that bypasses the page cache.
+    async fn write_direct(
+        &self,
+        assumed: Position,
+        handle: u64,
+        command: Command,
+        data: Bytes,
+        pending: PendingWrite,
+    ) -> Result<(), Errno> {
+        let ino = assumed.ino;
+        let length = data.len() as u64;
+        let is_append = matches!(command, Command::Append { .. });
+        let written: Attributes = typed(self.submit_through_handle(ino, handle, command, data.clone()).await?)?;
+
+        // The overlay needs to know where the data really went. An append has written the last bytes of the file.
+        let real_offset = if is_append { written.size.saturating_sub(length) } else { assumed.offset };
+        pending.completed(real_offset, written.version, written.size, data);
+        // The kernel raises its size of the file to the end that it has assumed.
+        let assumed_end = assumed.offset.saturating_add(length);
+        self.prepare_change_reply(ino, Some(&written), assumed_end).await;
+        Ok(())
     }
 
     /// A write that the kernel has already copied into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
@@ -76,28 +92,26 @@ impl Call {
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
         // The file has pages now, and may be mapped. Record the processes that may have mapped it, so that the mount
         // can refuse the write-back of the pages if one of those processes loses a lock.
-        self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
-        let written: Attributes = typed(self.change(ino, Some(handle), command, data).await?)?;
+        self.record_caller_and_openers_as_mappers(ino, handle).await;
+        let written: Attributes = typed(self.submit_through_handle(ino, handle, command, data).await?)?;
         // Older writes to this range must not be laid over the new data either.
         overlay.cleared(ino, offset..end, written.version);
         self.prepare_paged_write_reply(&written, end).await;
         Ok(())
     }
 
-    /// Submit a change of this file. If it came through a handle, it also fails if the locks that were taken through
-    /// that handle have been lost.
-    pub(super) async fn change(
+    /// Submit a change of an open file. It also fails if the locks that were taken through this handle have been lost.
+    pub(super) async fn submit_through_handle(
         &self,
         ino: Ino,
-        handle: Option<u64>,
+        handle: u64,
         command: Command,
         body: Bytes,
     ) -> Result<Reply, Errno> {
-        let Some(handle) = handle else { return self.submit_with(command, body).await };
-        let changed = self.submit_unless_fenced(Some(OpenHandle { ino, handle }), command, body).await;
+        let changed = self.submit_unless_fenced(Through::Handle { ino, handle }, command, body).await;
         let changed = changed.map_err(|failure| of_failure(&failure, CallKind::Change));
         if let Err(errno) = changed {
-            self.note_failed_handle(ino, handle, errno);
+            self.record_loss_if_deleted(ino, handle, errno);
         }
         changed
     }
@@ -120,7 +134,7 @@ impl Call {
     }
 
     /// Sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
-    pub(super) async fn sync_for(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+    pub(super) async fn sync_if_synchronous(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         if syncs(handle) { self.sync(ino, Some(handle)).await } else { Ok(()) }
     }
 }

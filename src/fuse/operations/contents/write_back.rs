@@ -1,7 +1,7 @@
 //! Writes back the pages that programs have changed through a shared mapping.
 //!
 //! For example, a program stores a byte in a mapped page, and exits. The kernel sends the page later, when no program
-//! may be left to get an error. So the mount sends the page again after a passing failure, and logs a final one.
+//! may be left to get an error. So the mount sends the page again after a transient failure, and logs a final one.
 //!
 //! A page may be older than a `write(2)` to the same range, and must not undo that write. So the
 //! [*overlay*](crate::files::overlay) queues each write-back behind the earlier writes that overlap it, and supplies
@@ -32,13 +32,13 @@ impl Call {
     /// Write back `data`. `pending` is this request's place in the overlay's queue, where its wait must have ended.
     pub(super) async fn write_back(&self, at: Position, data: Bytes, pending: &PendingWrite) -> Result<(), Errno> {
         let Position { ino, offset } = at;
-        // Mark the file as changed, so that its close is reported to those who watch the file. Other writes are marked
-        // by `Call::change`, through which a write-back does not pass.
+        // Mark the file as changed, so that its close is reported to those who watch the file.
         self.handles().note_written(ino);
         let pages = pending.with_newer_writes(offset, data);
-        // `await_pages` awaits the write-back, but gives it up during an outage if the file is the shared index of an
-        // SQLite or LMDB database whose users are all exiting. The next user builds that index anew.
-        let written = self.await_pages(ino, Box::pin(self.overwrite_with_retries(at, pages))).await;
+        // During an outage, the mount gives up the shared index of an SQLite or LMDB database whose users are all
+        // exiting. The next user builds that index anew.
+        let overwrite = Box::pin(self.overwrite_with_retries(at, pages));
+        let written = self.await_write_back_unless_abandoned(ino, overwrite).await;
         if let Err(errno) = written {
             self.report_failed_write_back(ino, errno);
         }
@@ -49,9 +49,8 @@ impl Call {
     /// [fenced](crate::operations::fencing) because their program has lost a lock. The kernel sends pages with any
     /// handle of the file, so the handle does not matter.
     async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
-        // Each try checks whether a process that may have mapped the file has lost a lock, so first record those
-        // processes. `None`: no thread is reading pages in this request, so there is no reader to add to them.
-        self.identify_mappers(at.ino, None).await;
+        // Each try checks whether a process that may have mapped the file has lost a lock.
+        self.record_openers_as_mappers(at.ino).await;
         // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
         // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.
         let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
@@ -59,14 +58,8 @@ impl Call {
         loop {
             match self.overwrite_once(at, &pages).await {
                 Ok(()) => return Ok(()),
-                // The session has ended since the pages were checked for lost locks. The next try checks them again.
-                Err(PagesError::CheckOutdated) if self.is_past_deadline() => return Err(NOT_APPLIED),
-                Err(PagesError::CheckOutdated) => {}
-                // The pages may have been written, but writing them again is harmless: the mapping still shows these
-                // bytes.
-                Err(PagesError::Failed(
-                    Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown,
-                )) if !self.is_past_deadline() => {}
+                Err(error) if is_transient(&error) && !self.is_past_deadline() => {}
+                Err(PagesError::SessionEnded) => return Err(NOT_APPLIED),
                 Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, CallKind::Change)),
             }
             tokio::time::sleep(WRITE_BACK_PAUSE).await;
@@ -105,5 +98,17 @@ impl Call {
              such errors to the program"
         );
         self.mounted.warnings.warn(&why, message);
+    }
+}
+
+/// Whether another try may succeed.
+fn is_transient(error: &PagesError) -> bool {
+    match error {
+        // The next try checks the pages again for locks that were lost with that session.
+        PagesError::SessionEnded => true,
+        // The pages may have been written, but writing them again is harmless: the mapping still shows these bytes.
+        PagesError::Failed(Failure::Unknown) => true,
+        PagesError::Failed(Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => true,
+        PagesError::Failed(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => false,
     }
 }
