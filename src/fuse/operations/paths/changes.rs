@@ -12,11 +12,13 @@ use crate::kernel_cache::names::{CachedNames, GrantId};
 use crate::operations::call::Call;
 use keelfs_fs::{Ino, Location};
 
-/// A name that a change of this mount has created, removed or renamed.
-pub struct ChangedName<'a> {
-    pub at: &'a Location,
-    /// For a rename, the new name, to which the kernel moves its cached name `at`.
-    pub moves_to: Option<&'a Location>,
+/// What the kernel does with its cached name when a change of this mount creates, removes or renames that name.
+#[derive(Clone, Copy)]
+pub enum ChangedName<'a> {
+    /// The kernel drops what it has cached of the name, or replaces it.
+    Dropped(&'a Location),
+    /// The kernel moves the cached name, with its remaining cache time.
+    Moved { from: &'a Location, to: &'a Location },
 }
 
 impl Call {
@@ -25,50 +27,54 @@ impl Call {
     pub async fn update_name_grants(&self, changed: &[ChangedName<'_>]) {
         let Some(names) = self.mounted.kernel.names() else { return };
         let mut grants = Vec::new();
-        for ChangedName { at, moves_to } in changed {
+        for &change in changed {
+            let (ChangedName::Dropped(at) | ChangedName::Moved { from: at, .. }) = change;
             let ids = names.grants().of_name(at.parent, &at.name);
-            grants.extend(ids.into_iter().map(|id| (id, *moves_to)));
+            grants.extend(ids.into_iter().map(|id| (id, change)));
         }
         if !grants.is_empty() {
             Box::pin(self.move_and_end_grants(names, grants)).await;
         }
     }
 
-    /// End these grants when the caller has processed its reply. Each grant comes with the name to which the kernel
-    /// moves its cached name, if the change is a rename.
-    async fn move_and_end_grants(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
+    /// End these grants when the caller has processed its reply. The grant of a moved name is copied first.
+    async fn move_and_end_grants(&self, names: &CachedNames, grants: Vec<(GrantId, ChangedName<'_>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
         // The reply to an earlier lookup of the name may still be unprocessed. If its thread ran only after this
-        // change, the kernel would cache the outdated name for another 40 ms. So wait until those replies are
-        // processed.
+        // change, the kernel would cache the outdated name for another 40 ms.
         names.wait_until_processed(ids.clone()).await;
 
-        // The kernel gives the remaining cache time of a renamed name to the new name, so the grant is copied to the
-        // new name. But not every name may be cached: `may_cache` makes the same checks as for a lookup. The mount
-        // cannot prevent the caching here. So if the checks fail, it delays the reply to the rename until the time has
-        // run out.
-        for (id, to) in grants {
-            let Some(to) = to else { continue };
-            let Some(moved) = names.grants().copy(id, to) else { continue };
-            // The query brings the new name into the proxy's cache, where `may_cache` looks for it.
-            let is_kept = async { self.query(lookup_query(to)).await.is_ok() && self.may_cache(names, moved).await };
-            tokio::select! {
-                biased;
-                true = is_kept => {}
-                () = names.wait_until_ended(vec![moved]) => {}
+        for (id, change) in grants {
+            if let ChangedName::Moved { to, .. } = change {
+                self.copy_grant(names, id, to).await;
             }
         }
 
         // If another mount has moved a name's parent, the kernel may know that parent under several FUSE node ids, and
         // cache the name under each. The kernel applies this change under only one id, and keeps the other copies. So
         // end only the grants whose parent has one id. The others stay until they expire.
-        ids.retain(|id| self.has_one_node(id.parent));
+        ids.retain(|id| self.has_one_node_id(id.parent));
         names.end_with_reply(ids, self.caller());
     }
 
-    /// Prepare a change of names in this directory that the kernel does not learn of, such as a transaction. This waits
-    /// until the kernel caches no name there.
-    pub async fn before_hidden_change(&self, directory: Ino) {
+    /// Copy a grant to the name `to`, which gets the remaining cache time of the renamed name.
+    ///
+    /// The new name must pass the same checks as in a lookup. The mount cannot prevent the caching here, so if the
+    /// checks fail, this waits until the time has run out.
+    async fn copy_grant(&self, names: &CachedNames, id: GrantId, to: &Location) {
+        let Some(copy) = names.grants().copy(id, to) else { return };
+        // The query brings the new name into the proxy's cache, where `may_cache` looks for it.
+        let passes_checks = async { self.query(lookup_query(to)).await.is_ok() && self.may_cache(names, copy).await };
+        tokio::select! {
+            biased;
+            true = passes_checks => {}
+            () = names.wait_until_ended(vec![copy]) => {}
+        }
+    }
+
+    /// Wait until the kernel caches no name in this directory. That prepares a change of names that the kernel does not
+    /// learn of, such as a transaction.
+    pub async fn wait_until_no_name_is_cached(&self, directory: Ino) {
         if let Some(names) = self.mounted.kernel.names() {
             Box::pin(names.vacate(directory)).await;
         }

@@ -10,7 +10,7 @@ use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
 use crate::operations::call::Call;
 use crate::operations::xattrs::lists_acl;
 use fuser::Errno;
-use keelfs_fs::{Ino, Location, Query};
+use keelfs_fs::{Attributes, Ino, Location, Query};
 use keelfs_proxy::ask;
 use std::time::Instant;
 
@@ -19,18 +19,20 @@ impl Call {
     pub(super) async fn may_cache(&self, names: &CachedNames, id: GrantId) -> bool {
         let Some(name) = names.grants().get(id).cloned() else { return false };
         let parent = name.at.parent;
-        // No name is cached that leads to `.snapshots`, or lies below it. (An *alias* is the kernel's number for an
-        // inode there.) Nor is a name in a *contended* directory, where a change has lately had to wait for a name.
-        let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
-        if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
+        if is_of_snapshots(&name.at) {
             return false;
         }
-        // The kernel must know the parent, and the inode at the name if there is one, under one node id each. It must
-        // also have the parent's current permissions, because a cached name causes no lookup that the mount could
-        // check.
-        if !self.has_one_node(parent) || name.found.is_some_and(|ino| !self.has_one_node(ino)) {
+        // In a *contended* directory, a change has lately had to wait for a name.
+        if names.policy().is_contended(parent, Instant::now()) {
             return false;
         }
+        let are_node_ids_unique =
+            self.has_one_node_id(parent) && name.found.is_none_or(|ino| self.has_one_node_id(ino));
+        if !are_node_ids_unique {
+            return false;
+        }
+        // The kernel must have the parent's current permissions, because a cached name causes no lookup that the mount
+        // could check.
         let has_known_permissions = self.inodes().with(parent, |inode| inode.has_known_permissions()).unwrap_or(false);
         if !has_known_permissions {
             return false;
@@ -42,20 +44,28 @@ impl Call {
         is_unchanged && self.is_right(&name).await
     }
 
-    /// Whether the cached name is right: it leads where the kernel thinks, and the kernel has the inode's current mode,
-    /// owner and link count. Those matter because calls such as `chmod` use the kernel's values, which only a new
-    /// lookup would update. An inode with an ACL never passes, because nothing shows whether a cached ACL is current.
+    /// Whether a new lookup confirms what the kernel caches: the inode at the name, or that the name does not exist.
     pub(super) async fn is_right(&self, name: &CachedName) -> bool {
-        let CachedName { at, found } = name;
-        let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
-        // `found` is the inode that the kernel has at the name. `None`: the kernel caches that the name does not exist.
-        let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
-        let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
-        let is_known = self.inodes().with(ino, |inode| {
-            inode.note_attributes(&current);
+        let CachedName { at, found: cached_ino } = name;
+        match self.ask(ask::lookup(at.parent, at.name.clone())).await {
+            Ok(current) => *cached_ino == Some(current.ino) && self.kernel_has_permissions_of(&current).await,
+            Err(Errno::ENOENT) => cached_ino.is_none(),
+            Err(_) => false,
+        }
+    }
+
+    /// Record the `current` attributes, and say whether the kernel has their mode, owner and link count. Calls such as
+    /// `chmod` use the kernel's values, which only a new lookup would update. An inode with an ACL never passes,
+    /// because nothing shows whether a cached ACL is current.
+    async fn kernel_has_permissions_of(&self, current: &Attributes) -> bool {
+        let is_known = self.inodes().with(current.ino, |inode| {
+            inode.note_attributes(current);
             inode.has_known_permissions() && !inode.may_have_acl()
         });
-        is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
+        if is_known != Some(true) {
+            return false;
+        }
+        self.ask(ask::list_xattrs(current.ino)).await.is_ok_and(|names| !lists_acl(&names))
     }
 
     /// Whether the kernel knows this inode under exactly one *node id*, its number in FUSE requests, and is not moving
@@ -63,9 +73,14 @@ impl Call {
     ///
     /// This is also false for the root of a mount of a subdirectory: another directory can take over that path, and the
     /// root's node id with it, without any change of this inode.
-    pub(super) fn has_one_node(&self, ino: Ino) -> bool {
+    pub(super) fn has_one_node_id(&self, ino: Ino) -> bool {
         self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
     }
+}
+
+/// Whether the name leads to `.snapshots`, or lies below it. An *alias* is the kernel's number for an inode there.
+fn is_of_snapshots(at: &Location) -> bool {
+    at.name.as_bytes() == SNAPSHOTS || is_alias(at.parent) || at.parent.snapshot().is_some()
 }
 
 pub fn lookup_query(at: &Location) -> Query {

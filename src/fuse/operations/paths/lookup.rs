@@ -12,41 +12,54 @@ use crate::kernel_cache::names::{CachedName, CachedNames};
 use crate::operations::call::Call;
 use keelfs_base::proc;
 use keelfs_fs::{Attributes, FileKind, Ino, Location};
+use std::sync::Arc;
 use std::time::Instant;
 
 impl Call {
-    /// Prepare the reply to a lookup, and try to record a grant for its result. Returns whether the name has got the
-    /// grant, so that the kernel may cache it. `found` is `None` if the name does not exist, which can be cached too.
-    pub async fn try_grant_name(&self, at: Location, found: Option<&Attributes>) -> bool {
+    /// Prepare the reply to a lookup that has `found` an inode, and try to record a grant for its name. Returns whether
+    /// the name has got the grant, so that the kernel may cache it.
+    pub async fn try_grant_name(&self, at: Location, found: &Attributes) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
         // The answer depends on whether this is the inode's first lookup, so get it before the lookup is recorded.
-        let may_sleep = found.is_some_and(|found| self.may_sleep_on_reply(found));
+        let may_sleep = self.may_sleep_on_reply(found);
+        let is_directory = found.kind == FileKind::Directory;
 
         // A name is cached only if it is *stable*, which means two things. The inode has no other name: the mount would
         // not know that a change through that name concerns this one. And the inode has not moved lately: a late reply
         // for a directory's former name makes the kernel move the directory back to that name.
-        if let Some(found) = found {
-            let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
-            if !has_stable_name {
-                if found.kind == FileKind::Directory {
-                    wait_for_former_names(names, found.ino, &at).await;
-                }
-                return false;
+        let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
+        if !has_stable_name {
+            if is_directory {
+                wait_for_former_names(names, found.ino, &at).await;
             }
-        }
-
-        let name = CachedName { at, found: found.map(|found| found.ino) };
-        // The policy wants only names that are in repeated use, and that other clients are unlikely to change.
-        let is_wanted = names.policy().note_lookup(&name, Instant::now());
-        if !is_wanted || may_sleep || !self.proxy().has_lease() {
-            return false;
-        }
-        // If the caller's process has several threads, only names of directories are cached (`has_several_threads`).
-        let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
-        if !is_directory && self.has_several_threads() {
             return false;
         }
 
+        let name = CachedName { at, found: Some(found.ino) };
+        if !is_worth_caching(names, &name) || may_sleep {
+            return false;
+        }
+        // Without a lease, the mount would not hear of a change.
+        if !self.proxy().has_lease() {
+            return false;
+        }
+        let can_prove_processing = is_directory || !self.has_several_threads();
+        can_prove_processing && self.grant_and_check(names, name).await
+    }
+
+    /// As [`Call::try_grant_name`], for a lookup that has found nothing. The kernel can cache that too.
+    pub async fn try_grant_absence(&self, at: Location) -> bool {
+        let Some(names) = self.mounted.kernel.names() else { return false };
+        let name = CachedName { at, found: None };
+        if !is_worth_caching(names, &name) || !self.proxy().has_lease() {
+            return false;
+        }
+        let can_prove_processing = !self.has_several_threads();
+        can_prove_processing && self.grant_and_check(names, name).await
+    }
+
+    /// Record a grant, and remove it again unless the kernel may cache the name. Returns whether the grant stays.
+    async fn grant_and_check(&self, names: &Arc<CachedNames>, name: CachedName) -> bool {
         // Record the grant first, and then check the name. In the other order, a change between the two steps would
         // find no grant, and the kernel would cache the old name.
         let Some(id) = names.grant(name, self.caller()) else { return false };
@@ -74,6 +87,11 @@ impl Call {
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
+}
+
+/// Record this lookup, and say whether the name is in repeated use, and unlikely to be changed by other clients.
+fn is_worth_caching(names: &CachedNames, name: &CachedName) -> bool {
+    names.policy().note_lookup(name, Instant::now())
 }
 
 /// Wait until the grants have ended that this directory has under other names than `at`.
