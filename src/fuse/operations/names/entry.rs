@@ -48,14 +48,14 @@ impl Call {
     pub(super) async fn new_entry(&self, location: &Location, attributes: Attributes) -> Result<Entry, Errno> {
         let entry = self.entry(attributes).await?;
         // The kernel may have cached that the name does not exist, and this reply replaces that. So end the mount's
-        // records of the cached name, its *grants*. Only a rename moves them to another name.
-        self.update_name_grants(&[ChangedName { at: location, moves_to: None }]).await;
+        // records of the cached name, its *grants*.
+        self.update_name_grants(&[ChangedName::Dropped(location)]).await;
         Ok(entry)
     }
 
     /// Record a name under which a program may open this inode. Some databases share a file that only one mount at a
     /// time may lock. Such a file is [recognized by its name](crate::locks::indexes), which a lock request lacks.
-    pub(super) fn note_name_for_locks(&self, ino: Ino, at: &Location) {
+    pub(super) fn record_name_for_locks(&self, ino: Ino, at: &Location) {
         self.mounted.locks.indexes().record(ino, at.name.as_bytes());
     }
 }

@@ -55,27 +55,32 @@ impl Call {
         // the name, so that the mount can have it dropped if the directory is removed (see `forget.rs`).
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
-        let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
+        match self.lookup_and_prefetch(parent, &query).await {
+            Ok(answer) => self.found_entry(at, typed(answer)?, query).await.map(Some),
             Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
-                return Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some);
+                Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some)
             }
             Err(Errno::ENOENT) => {
-                let may_cache_absence = self.try_grant_name(at, None).await;
-                return if may_cache_absence { Ok(None) } else { Err(Errno::ENOENT) };
+                let may_cache_absence = self.try_grant_absence(at).await;
+                if may_cache_absence { Ok(None) } else { Err(Errno::ENOENT) }
             }
-            answer => typed(answer?)?,
-        };
+            Err(errno) => Err(errno),
+        }
+    }
 
-        self.note_name_for_locks(found.ino, &at);
+    /// The reply to a lookup whose `query` has `found` an inode, with what the kernel may cache of it.
+    async fn found_entry(&self, at: Location, found: Attributes, query: Query) -> Result<Entry, Errno> {
+        self.record_name_for_locks(found.ino, &at);
         let entry = self.entry(found).await?;
-        let may_cache_name = self.try_grant_name(at, Some(&found)).await;
-        // The cache time of a name begins only when the caller runs again and processes this reply. To know when the
-        // name expires, the mount must learn that moment. If the caller's process has several threads, `/proc` may not
-        // show it, and the only sure sign is the caller's next request. The mount forces that request by not letting
-        // the kernel cache the attributes, which the caller needs to continue its path. An `Entry` without a `query`
-        // has that effect.
-        let may_cache_attributes = !(may_cache_name && self.has_several_threads());
-        Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
+        let may_cache_name = self.try_grant_name(at, &found).await;
+
+        // The cache time of a name begins only when the caller runs again and processes this reply, so the mount must
+        // learn that moment. If the caller's process has several threads, `/proc` may not show it, and the only sure
+        // sign is the caller's next request. The caller needs the attributes to continue its path, so the mount forces
+        // that request by not letting the kernel cache them.
+        let must_force_request = may_cache_name && self.has_several_threads();
+        let cacheable_query = if must_force_request { None } else { Some(query) };
+        Ok(Entry { query: cacheable_query, may_cache_name, ..entry })
     }
 
     /// Answer a lookup. After a miss of the cache, the directory's listing may be read ahead.

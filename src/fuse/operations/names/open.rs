@@ -91,7 +91,7 @@ impl Call {
                 let made: Attributes = typed(reply)?;
                 // The index files of databases are locked in a special way, and are recognized by their names. A lock
                 // request has no name, so record the name now.
-                self.note_name_for_locks(made.ino, &location);
+                self.record_name_for_locks(made.ino, &location);
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 // A new file counts as written, so that its close is reported to watchers even if it stays empty.
@@ -112,7 +112,7 @@ impl Call {
         if !is_own || !mode_permits_open(&found, self.credentials, flags) {
             return Err(Errno::ESTALE);
         }
-        self.note_name_for_locks(found.ino, location);
+        self.record_name_for_locks(found.ino, location);
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
         // This call has created no name, so it needs no `new_entry`, which also updates the record of cached names.
         Ok(Created { entry: self.entry(attributes).await?, flags, open })

@@ -38,8 +38,7 @@ impl Call {
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
                     // The kernel drops its cached name itself. So end the mount's records of that name, its *grants*.
-                    // Only a rename moves them to another name.
-                    self.update_name_grants(&[ChangedName { at: &location, moves_to: None }]).await;
+                    self.update_name_grants(&[ChangedName::Dropped(&location)]).await;
                     return Ok(());
                 }
             }

@@ -21,6 +21,28 @@ pub struct RenameNodes {
     pub to: INodeNo,
 }
 
+/// What a rename expects at its target name.
+enum Target {
+    /// `NoReplace` needs no expectation, because the state machine refuses any existing target.
+    Unchecked,
+    Free,
+    /// This inode loses the name, as by an unlink.
+    Replaced(Attributes),
+    /// This inode moves to the source name.
+    Exchanged(Attributes),
+}
+
+impl Target {
+    /// The field `replaced` of [`Command::Rename`], with which the cluster compares the target.
+    fn expected(&self) -> Option<Option<Ino>> {
+        match self {
+            Target::Unchecked => None,
+            Target::Free => Some(None),
+            Target::Replaced(found) | Target::Exchanged(found) => Some(Some(found.ino)),
+        }
+    }
+}
+
 impl Call {
     pub async fn rename(
         &self,
@@ -29,15 +51,14 @@ impl Call {
         options: RenameOptions,
         nodes: RenameNodes,
     ) -> Result<(), Errno> {
-        let is_exchange = options.mode == RenameMode::Exchange;
         let mut freshness = Freshness::Nearest;
         loop {
             // Find the inodes at both names, and check that the caller may remove them.
             let moved = self.find(&from, freshness).await?;
-            let at_target = self.find_at_target(&to, options, freshness).await?;
+            let target = self.find_target(&to, options, freshness).await?;
             self.check_remove(from.parent, &moved).await?;
-            if let Some(at_target) = &at_target {
-                self.check_remove(to.parent, at_target).await?;
+            if let Target::Replaced(found) | Target::Exchanged(found) = &target {
+                self.check_remove(to.parent, found).await?;
             }
 
             // A program often writes a file, closes it, and renames it. The mount reports the close in the background,
@@ -45,21 +66,16 @@ impl Call {
             // new name, and might process the file twice.
             self.mounted.files.closes().before_rename(moved.ino).await;
 
-            // The cluster compares the target with what was seen there: an inode, or a free name. `NoReplace` needs no
-            // comparison, because the state machine refuses any existing target.
-            let seen_at_target = at_target.map(|found| found.ino);
-            let compares_target = options.mode != RenameMode::NoReplace;
             let command = Command::Rename {
                 from: from.clone(),
                 to: to.clone(),
                 mode: options.mode,
                 moved: Some(moved.ino),
-                replaced: compares_target.then_some(seen_at_target),
+                replaced: target.expected(),
             };
-            // Unless the two names are exchanged, an inode at the target loses its name, as by an unlink.
-            let renamed = match &at_target {
-                Some(replaced) if !is_exchange => self.run_unlink(replaced, self.try_submit(command)).await,
-                _ => self.try_submit(command).await,
+            let renamed = match &target {
+                Target::Replaced(replaced) => self.run_unlink(replaced, self.try_submit(command)).await,
+                Target::Unchecked | Target::Free | Target::Exchanged(_) => self.try_submit(command).await,
             };
 
             match renamed {
@@ -68,67 +84,76 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    let exchanged = if is_exchange { seen_at_target } else { None };
-                    self.prepare_rename_reply(&from, &to, nodes, moved.ino, exchanged).await;
+                    self.prepare_rename_reply(&from, &to, nodes, moved.ino, &target).await;
                     return Ok(());
                 }
             }
         }
     }
 
-    /// The inode that a rename expects at its target name. `None`: it expects the name to be free.
-    async fn find_at_target(
-        &self,
-        to: &Location,
-        options: RenameOptions,
-        freshness: Freshness,
-    ) -> Result<Option<Attributes>, Errno> {
-        match (options.mode, freshness) {
-            (RenameMode::NoReplace, _) => Ok(None),
-            (RenameMode::Exchange, _) => self.find(to, freshness).await.map(Some),
-            // `RenameMode` cannot express `RENAME_WHITEOUT` together with `RENAME_NOREPLACE`. That pair arrives as
-            // `Whiteout` with `no_replace`, and the mount enforces the second flag itself. The first try (`Nearest`)
-            // expects a free name. If the name exists, the cluster refuses the command as `Raced`, and the second try
-            // fails with `EEXIST` in the last arm.
-            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => Ok(None),
-            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => Ok(self.find_nearest(to).await),
-            (RenameMode::Replace | RenameMode::Whiteout, _) => match self.find(to, freshness).await {
-                Ok(_) if options.no_replace => Err(Errno::EEXIST),
-                Ok(found) => Ok(Some(found)),
-                Err(Errno::ENOENT) => Ok(None),
-                Err(other) => Err(other),
-            },
+    async fn find_target(&self, to: &Location, options: RenameOptions, freshness: Freshness) -> Result<Target, Errno> {
+        match options.mode {
+            RenameMode::NoReplace => Ok(Target::Unchecked),
+            RenameMode::Exchange => self.find(to, freshness).await.map(Target::Exchanged),
+            // `RenameMode` cannot express `RENAME_WHITEOUT` together with `RENAME_NOREPLACE`, so the mount enforces the
+            // second flag itself.
+            RenameMode::Replace | RenameMode::Whiteout if options.no_replace => self.expect_free(to, freshness).await,
+            RenameMode::Replace | RenameMode::Whiteout => self.find_replaced(to, freshness).await,
         }
     }
 
-    /// Prepare the reply to a rename of `moved`. `exchanged`: the inode that has moved in the other direction.
+    /// The target of a rename that may replace an inode.
+    async fn find_replaced(&self, to: &Location, freshness: Freshness) -> Result<Target, Errno> {
+        if freshness == Freshness::Nearest {
+            return Ok(self.find_nearest(to).await.map_or(Target::Free, Target::Replaced));
+        }
+        match self.find(to, freshness).await {
+            Err(Errno::ENOENT) => Ok(Target::Free),
+            found => found.map(Target::Replaced),
+        }
+    }
+
+    /// The target of a rename that must not replace an inode. The first try makes no lookup. If the name exists, the
+    /// cluster refuses that try as `Raced`, and the second one fails with `EEXIST`.
+    async fn expect_free(&self, to: &Location, freshness: Freshness) -> Result<Target, Errno> {
+        if freshness == Freshness::Nearest {
+            return Ok(Target::Free);
+        }
+        match self.find(to, freshness).await {
+            Ok(_) => Err(Errno::EEXIST),
+            Err(Errno::ENOENT) => Ok(Target::Free),
+            Err(other) => Err(other),
+        }
+    }
+
+    /// Prepare the reply to a rename of `moved`. The kernel moves its cached names itself, with their remaining cache
+    /// time. The mount's records of those names, the *grants*, must follow.
     async fn prepare_rename_reply(
         &self,
         from: &Location,
         to: &Location,
         nodes: RenameNodes,
         moved: Ino,
-        exchanged: Option<Ino>,
+        target: &Target,
     ) {
-        self.note_rename(moved, to, nodes);
-        if let Some(other) = exchanged {
-            self.note_rename(other, from, RenameNodes { from: nodes.to, to: nodes.from });
-        }
-        // The kernel moves its cached names itself, with their remaining cache time. The mount's records of those
-        // names, the *grants*, must follow. Except in an exchange, the grants of the target do not move, but end.
-        let source = ChangedName { at: from, moves_to: Some(to) };
-        let target = ChangedName { at: to, moves_to: exchanged.is_some().then_some(from) };
-        self.update_name_grants(&[source, target]).await;
+        self.record_move(moved, to, nodes);
+        let target_name = if let Target::Exchanged(other) = target {
+            self.record_move(other.ino, from, RenameNodes { from: nodes.to, to: nodes.from });
+            ChangedName::Moved { from: to, to: from }
+        } else {
+            ChangedName::Dropped(to)
+        };
+        self.update_name_grants(&[ChangedName::Moved { from, to }, target_name]).await;
     }
 
     /// Update the mount's records of an inode that has moved to the name `to`.
-    fn note_rename(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
+    fn record_move(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
         // For a while after a move, the kernel may not cache the inode's name.
         self.inodes().with(ino, |inode| inode.note_move());
         // The mount removes a draft of `keelfs update --rename` at its close, unless the draft has been renamed.
         self.mounted.files.drafts().note_rename(ino);
         // Some files of databases are recognized by their names, and a program may open the new name without a lookup.
-        self.note_name_for_locks(ino, to);
+        self.record_name_for_locks(ino, to);
     }
 }
