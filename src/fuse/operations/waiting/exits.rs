@@ -4,8 +4,8 @@
 //! back. Both need the majority, and no signal ends these waits. So without this file, a program that is killed during
 //! an outage would stay until the majority is back.
 //!
-//! Each wait below gives [`Call::or_in_outage`] the normal work, and a closure `give_up` that runs only in an outage.
-//! When `give_up` returns `Some(())`, the request succeeds although the work has not finished.
+//! Each wait below gives [`Call::current_or_substitute`] the normal work, and a closure `give_up` that runs only in an
+//! outage. When `give_up` returns, the request succeeds although the work has not finished.
 
 use crate::operations::call::Call;
 use crate::outage::Outage;
@@ -28,23 +28,23 @@ impl Call {
         };
         let give_up = async |outage: &Outage| {
             poll_until(|| outage.is_on() && proc::is_exiting(self.tid)).await;
-            Some(())
+            Ok(())
         };
-        self.or_in_outage(current, give_up).await
+        self.current_or_substitute(current, give_up).await
     }
 
     /// Wait until pages of this file are `written` back. During an outage, the mount gives up the pages of an
     /// [abandoned index](Call::is_abandoned_index).
-    pub(in crate::operations) async fn await_pages(
+    pub(in crate::operations) async fn await_write_back_unless_abandoned(
         &self,
         ino: Ino,
         written: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
         let give_up = async |outage: &Outage| {
             poll_until(|| outage.is_on() && self.is_abandoned_index(ino)).await;
-            Some(())
+            Ok(())
         };
-        self.or_in_outage(written, give_up).await
+        self.current_or_substitute(written, give_up).await
     }
 
     /// Whether the file is the shared index of an SQLite or LMDB database, which this mount has

@@ -5,11 +5,9 @@
 //! answer, and they may have changed since. So a caller that gets last known attributes is marked as
 //! [*unchecked*](super::unchecked), and the mount checks it again when the majority is back.
 //!
-//! Each call has two parts. `current` asks the cluster. `last_known` runs only during an outage, and returns `None` if
-//! the call must keep waiting for the cluster.
+//! Each call has two parts: `current` asks the cluster, and `last_known` runs only during an outage.
 
-use super::substitute::FOREVER;
-use super::unchecked::NoSpaceForMark;
+use super::substitute::{FOREVER, KeepWaiting};
 use super::xattrs::{REMEMBERED_XATTRS, question};
 use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::UNKNOWN_THREAD;
@@ -58,31 +56,28 @@ impl Call {
         // the cluster, so `last_known` uses the directory that was there last.
         let current = async { self.get_attributes(self.current_ino(inode).await?, handle).await };
         let last_known = async |outage: &Outage| {
-            let attributes = self.last_known_mount_root(outage, inode).await?;
-            match self.mark_unchecked(outage, attributes.ino) {
-                Ok(()) => Some(Reported { attributes, caller: self.caller() }),
-                Err(NoSpaceForMark) => None,
-            }
+            let attributes = self.last_known_mount_root(outage, inode).await.ok_or(KeepWaiting)?;
+            self.mark_unchecked(outage, attributes.ino)?;
+            Ok(Reported { attributes, caller: self.caller() })
         };
-        self.or_in_outage(current, last_known).await
+        self.current_or_substitute(current, last_known).await
     }
 
     /// `opendir`. If the kernel may have checked the open with the last known permissions, the handle is marked as
     /// unchecked, and each listing through it checks them again.
     pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
-        // Both parts use 0 as the flags of `open(2)`, which is `O_RDONLY`.
         let last_known = async |outage: &Outage| {
-            let attributes = self.last_known_mount_root(outage, inode).await?;
-            let open = self.handles().open(attributes.ino)?;
-            Some(Opened { attributes, flags: 0, open, tid: self.tid, is_unchecked: true })
+            let attributes = self.last_known_mount_root(outage, inode).await.ok_or(KeepWaiting)?;
+            let open = self.handles().open(attributes.ino).ok_or(KeepWaiting)?;
+            Ok(Opened { attributes, flags: libc::O_RDONLY, open, tid: self.tid, is_unchecked: true })
         };
         let current = async {
-            let opened = self.open_checked(self.ino(inode), 0).await?;
+            let opened = self.open_checked(self.ino(inode), libc::O_RDONLY).await?;
             // The cluster has answered, but the outage may have ended only after the kernel had checked this open with
             // last known attributes. The caller is then marked as unchecked, and that mark passes to the handle.
             Ok(Opened { is_unchecked: self.take_unchecked(self.ino(inode)), ..opened })
         };
-        self.or_in_outage(current, last_known).await
+        self.current_or_substitute(current, last_known).await
     }
 
     pub async fn statfs(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
@@ -94,9 +89,11 @@ impl Call {
             Ok(capacity)
         };
         // Quotas make the answer depend on the inode. If none is remembered for this inode, use that of the root.
-        let last_known =
-            async |outage: &Outage| outage.last_capacity(ino).or_else(|| outage.last_capacity(self.mounted.root.ino()));
-        self.or_in_outage(current, last_known).await
+        let last_known = async |outage: &Outage| {
+            let of_root = || outage.last_capacity(self.mounted.root.ino());
+            outage.last_capacity(ino).or_else(of_root).ok_or(KeepWaiting)
+        };
+        self.current_or_substitute(current, last_known).await
     }
 
     /// The last known attributes of an inode that is the root of a mount: of this mount, or of a bind mount in the

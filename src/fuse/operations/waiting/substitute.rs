@@ -22,6 +22,9 @@ const SUSPICION_TIME: Duration = Duration::from_secs(1);
 /// than `keelfs doctor` waits for a mount, so that the mount does not look healthy to it.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 
+/// There is no substitute, so the call must keep waiting for its current result.
+pub(super) struct KeepWaiting;
+
 impl Mounted {
     /// Run the work of a request, and notice if it waits for a lost majority.
     pub async fn watch_for_outage<T>(&self, work: impl Future<Output = T>) -> T {
@@ -42,12 +45,11 @@ impl Mounted {
 }
 
 impl Call {
-    /// Wait for the `current` result. If there is an outage meanwhile, return the result of `substitute` instead. If
-    /// that is `None`, keep waiting for the current result.
-    pub(super) async fn or_in_outage<T>(
+    /// Wait for the `current` result. If there is an outage meanwhile, return the result of `substitute` instead.
+    pub(super) async fn current_or_substitute<T>(
         &self,
         current: impl Future<Output = Result<T, Errno>>,
-        substitute: impl AsyncFnOnce(&Outage) -> Option<T>,
+        substitute: impl AsyncFnOnce(&Outage) -> Result<T, KeepWaiting>,
     ) -> Result<T, Errno> {
         let Some(outage) = &self.mounted.outage else { return current.await };
         let during_outage = async {
@@ -56,7 +58,7 @@ impl Call {
                 sleep_until((self.arrived + CURRENT_TIME).into()).await;
             }
             outage.begun().await;
-            let Some(result) = substitute(outage).await else { return pending().await };
+            let Ok(result) = substitute(outage).await else { return pending().await };
             outage.note_answered(self.tid);
             result
         };

@@ -6,6 +6,7 @@
 //! *unchecked* in that directory. The caller's next lookup, listing or read of an extended attribute there waits for
 //! the majority, and checks the permissions again.
 
+use super::substitute::KeepWaiting;
 use crate::operations::call::Call;
 use crate::outage::Outage;
 use keelfs_fs::Ino;
@@ -14,18 +15,17 @@ use keelfs_fs::Ino;
 /// kernel sends that number with each listing, so the mount knows that it must check the permissions first.
 pub const UNCHECKED: u64 = 1 << 60;
 
-/// The table of marks is full. A caller without a mark would not be checked again, so it must not get the last known
-/// permissions.
-pub(super) struct NoSpaceForMark;
-
 impl Call {
     /// Mark the caller as unchecked in this directory. The superuser needs no mark.
-    pub(super) fn mark_unchecked(&self, outage: &Outage, directory: Ino) -> Result<(), NoSpaceForMark> {
+    ///
+    /// Fails if the table of marks is full. A caller without a mark would not be checked again, so it must not get the
+    /// last known permissions.
+    pub(super) fn mark_unchecked(&self, outage: &Outage, directory: Ino) -> Result<(), KeepWaiting> {
         if self.credentials.uid == 0 {
             return Ok(());
         }
         let is_marked = outage.note_unchecked(directory, self.tid);
-        if is_marked { Ok(()) } else { Err(NoSpaceForMark) }
+        if is_marked { Ok(()) } else { Err(KeepWaiting) }
     }
 
     /// Remove the caller's mark. Returns whether the kernel may have checked this call with the last known permissions.

@@ -7,7 +7,7 @@
 //! The kernel checks permissions by last known answers too, although another mount may have revoked a permission since.
 //! So a caller that gets one is marked as [*unchecked*](super::unchecked), and the mount checks it again later.
 
-use super::unchecked::NoSpaceForMark;
+use super::substitute::KeepWaiting;
 use crate::callers::rights::READ;
 use crate::operations::call::Call;
 use crate::operations::permissions::ACCESS_LIST;
@@ -58,16 +58,12 @@ impl Call {
             outage.note_root_xattr(asked, &answer);
             Ok(answer)
         };
-        // If this returns `None`, the call keeps waiting for the current answer. That happens if no answer is
-        // remembered, or if the mount has no space to mark one more caller as unchecked.
         let last_known = async |outage: &Outage| {
-            let answer = outage.last_root_xattr(asked)?;
-            match self.mark_unchecked(outage, ino) {
-                Ok(()) => Some(answer),
-                Err(NoSpaceForMark) => None,
-            }
+            let answer = outage.last_root_xattr(asked).ok_or(KeepWaiting)?;
+            self.mark_unchecked(outage, ino)?;
+            Ok(answer)
         };
-        Box::pin(self.or_in_outage(current, last_known)).await?
+        Box::pin(self.current_or_substitute(current, last_known)).await?
     }
 
     async fn current_xattr(&self, ino: Ino, asked: RootXattr) -> Result<Bytes, Errno> {
