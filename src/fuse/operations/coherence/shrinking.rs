@@ -18,57 +18,83 @@ use fuser::Errno;
 use keelfs_fs::Ino;
 use tokio::time::{sleep, sleep_until};
 
+/// Whether a refresh must drop the file's cached pages first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OutdatedPages {
+    None,
+    MustBeDropped,
+}
+
 impl Call {
     /// Have the refresher lower the kernel's size of a file that has shrunk, and that the caller has open. If the
     /// refresher fails, only the reply to the caller can lower the size.
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
-        let inodes = self.inodes();
-        let caller = self.caller();
-
-        // The refresher reaches the file through a descriptor of the caller.
-        let mounted = self.mounted.clone();
-        let find = move || mounted.kernel.refresher()?.find(caller.tid, ino);
-        let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
+        let Some(file) = self.find_callers_descriptor(ino).await else {
             let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
                            /proc: it needs Linux 5.9, the machine's pid namespace, and the capability SYS_PTRACE";
             self.mounted.warnings.warn("descriptors", message);
             return Ok(());
         };
 
-        // The kernel never discards the reply to a change of attributes, such as `chmod`. If another thread has yet to
-        // process one with the larger size, that size would come back after the refresh.
-        while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
-            sleep(POLL_PAUSE).await;
-        }
+        self.wait_for_replies_with_larger_size(ino).await;
         // A refresh updates the copy, so the kernel would discard the replies that other threads have yet to process.
         // Wait for the *protected* ones, which bring a value that only a reply can bring, such as a new mode. Then take
         // the lock for updates of the copy. There is no lock, and no copy, if the kernel does not know the inode.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
-        // The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
-        // discard the replies to the refresher, or raise the size again.
-        let others_until = inodes
-            .and_then(ino, |inode| if inode.may_seem_longer() { inode.others_update_until(caller) } else { None });
-        if let Some(until) = others_until {
-            sleep_until(until.into()).await;
-        }
+        self.wait_for_updates_by_others(ino).await;
 
         // Read the attributes only now, because this mount may have changed the file during the waits. The refresher's
         // request begins after such a change, so the kernel would accept its reply even with older attributes.
         let found = self.attributes(ino).await?;
-        // No refresh is needed if the kernel has got the smaller size meanwhile.
-        let begin_if_needed =
-            |inode: &mut KernelInode| if inode.may_seem_longer() { Some(inode.begin_refresh()) } else { None };
-        let Some(drops_pages) = inodes.note_attributes_then(&found, begin_if_needed) else { return Ok(()) };
-        self.run_blocking_update(ino, lock, move |mounted| refresh(mounted, ino, file, drops_pages, caller)).await;
+        if let Some(pages) = self.inodes().note_attributes_then(&found, begin_refresh_if_needed) {
+            let caller = self.caller();
+            self.run_blocking_update(ino, lock, move |mounted| refresh(mounted, ino, file, pages, caller)).await;
+        }
         Ok(())
+    }
+
+    /// The refresher reaches the file through a descriptor of the caller.
+    async fn find_callers_descriptor(&self, ino: Ino) -> Option<FileDescriptors> {
+        let mounted = self.mounted.clone();
+        let tid = self.tid;
+        tokio::task::spawn_blocking(move || mounted.kernel.refresher()?.find(tid, ino)).await.ok()?
+    }
+
+    /// The kernel never discards the reply to a change of attributes, such as `chmod`. If another thread has yet to
+    /// process one with the larger size, that size would come back after the refresh.
+    async fn wait_for_replies_with_larger_size(&self, ino: Ino) {
+        while self.inodes().with(ino, |inode| inode.would_lose_shrinking(self.caller())) == Some(true) {
+            sleep(POLL_PAUSE).await;
+        }
+    }
+
+    /// The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
+    /// discard the replies to the refresher, or raise the size again.
+    async fn wait_for_updates_by_others(&self, ino: Ino) {
+        let until = self.inodes().and_then(ino, |inode| {
+            let needs_refresh = inode.may_seem_longer();
+            if needs_refresh { inode.others_update_until(self.caller()) } else { None }
+        });
+        if let Some(until) = until {
+            sleep_until(until.into()).await;
+        }
     }
 }
 
-/// Run a refresh that [`KernelInode::begin_refresh`] has begun, and record its outcome. Blocks. `drops_pages`: the
-/// file's cached pages are outdated, so all of them, from offset 0, must be dropped first.
-fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, drops_pages: bool, caller: Caller) {
-    if drops_pages {
-        mounted.kernel.notifier().drop_pages(ino, 0);
+/// Record the start of a refresh, unless the kernel has got the smaller size meanwhile.
+fn begin_refresh_if_needed(inode: &mut KernelInode) -> Option<OutdatedPages> {
+    if !inode.may_seem_longer() {
+        return None;
+    }
+    let has_outdated_pages = inode.begin_refresh();
+    Some(if has_outdated_pages { OutdatedPages::MustBeDropped } else { OutdatedPages::None })
+}
+
+/// Run a refresh that [`begin_refresh_if_needed`] has begun, and record its outcome. Blocks.
+fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, pages: OutdatedPages, caller: Caller) {
+    if pages == OutdatedPages::MustBeDropped {
+        let from_offset = 0;
+        mounted.kernel.notifier().drop_pages(ino, from_offset);
     }
     let is_accepted = match mounted.kernel.refresher() {
         Some(refresher) => refresher.refresh(file, LATE_TIME),
