@@ -22,33 +22,44 @@ use std::collections::HashSet;
 impl Call {
     /// Look up `.snapshots` in a live directory that has no real entry of that name.
     pub async fn lookup_snapshots_directory(&self, directory: Ino) -> Result<Entry, Errno> {
-        let tid = self.tid;
-        let uid = self.credentials.uid;
-        let access = self.mounted.options.snapshots;
-        let is_denied = access == SnapshotAccess::Off || (access == SnapshotAccess::Root && uid != 0);
-        // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
-        if is_denied || self.mounted.replay.is_replay(tid) {
+        if !self.may_see_snapshots() || self.snapshots(directory).await?.is_empty() {
             return Err(Errno::ENOENT);
         }
-        let snapshots = self.snapshots(directory).await?;
-        if snapshots.is_empty() {
-            return Err(Errno::ENOENT);
-        }
-
         let live = self.cluster_attributes(directory).await?;
-        let is_owner_or_root = uid == live.uid || uid == 0;
-        let others_may_write = live.mode & 0o022 != 0;
-        // If only the owner may open `.snapshots`, it is useless to other users. In a directory that these users may
-        // write to, the made-up entry would even keep them from creating a real one of that name.
-        let is_in_the_way = access == SnapshotAccess::Owner && !is_owner_or_root && others_may_write;
-        // The kernel refuses to create a name that a lookup has found. So the lookup must find nothing if the caller
-        // is about to create `.snapshots`. The request does not say so, but `/proc` shows the caller's system call.
-        let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
-        let is_being_created = created_name.is_some_and(|name| name == SNAPSHOTS);
+        let is_in_the_way = self.is_snapshots_entry_in_the_way(&live);
+        let is_being_created = self.is_creating_snapshots_entry().await;
         if is_in_the_way || is_being_created {
             return Err(Errno::ENOENT);
         }
         self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
+    }
+
+    /// Whether the mount option `snapshots` lets the caller see the made-up entry.
+    fn may_see_snapshots(&self) -> bool {
+        let is_allowed = match self.mounted.options.snapshots {
+            SnapshotAccess::Off => false,
+            SnapshotAccess::Root => self.credentials.uid == 0,
+            SnapshotAccess::Owner | SnapshotAccess::All => true,
+        };
+        // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
+        is_allowed && !self.mounted.replay.is_replay(self.tid)
+    }
+
+    /// If only the owner may open `.snapshots`, it is useless to other users. In a `directory` that these users may
+    /// write to, the made-up entry would even keep them from creating a real one of that name.
+    fn is_snapshots_entry_in_the_way(&self, directory: &Attributes) -> bool {
+        let is_owner_or_root = self.credentials.uid == directory.uid || self.credentials.uid == 0;
+        let is_useless = self.mounted.options.snapshots == SnapshotAccess::Owner && !is_owner_or_root;
+        let others_may_write = directory.mode & 0o022 != 0;
+        is_useless && others_may_write
+    }
+
+    /// Whether the caller is about to create `.snapshots`, which the kernel would refuse if the lookup found the name.
+    /// The request does not say so, but `/proc` shows the caller's system call.
+    async fn is_creating_snapshots_entry(&self) -> bool {
+        let tid = self.tid;
+        let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
+        created_name.is_some_and(|name| name == SNAPSHOTS)
     }
 
     /// Look up a name in `.snapshots`, or in a directory of a snapshot.

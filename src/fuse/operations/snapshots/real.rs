@@ -34,7 +34,7 @@ impl Call {
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
         // After a request has changed a name, the kernel updates its cached names in the directory that the request
         // has named: here the alias. Its cached names in the real directory would become wrong, so let them expire.
-        self.before_hidden_change(real).await;
+        self.wait_until_no_name_is_cached(real).await;
         Ok(real)
     }
 
