@@ -12,7 +12,7 @@ use keelfs_fs::{Attributes, FileKind, Ino, Query, Step};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 impl Call {
     /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
@@ -60,22 +60,29 @@ impl Call {
                 Err(Errno::ENOENT) => continue,
                 found => found?,
             };
-            // A caller that has passed above only by its capability needs it for each file too. In a user namespace,
-            // the capability covers only the files whose ids are mapped there. If the caller is root, and `/proc` does
-            // not show its thread, it is assumed to have all capabilities.
-            let is_forbidden = is_restricted(&directory, &file, self.credentials.uid)
-                && !rights::may_override_sticky(self.tid, self.credentials, &file)
-                && !rights::is_unknown_root(self.tid, self.credentials);
-            if is_forbidden {
-                return Err(Errno::EPERM);
-            }
-            // A mount point cannot be removed or renamed. So fail if a mount point has this name, unless that mount
-            // point is certainly in another directory.
-            let name = OsStr::from_bytes(at.name.as_bytes());
-            for point in mount_points.iter().filter(|point| point.ends_with(name)) {
-                if !self.is_elsewhere(point, ino).await {
-                    return Err(Errno::EBUSY);
-                }
+            self.check_sticky_file(&directory, &file)?;
+            self.check_no_mount_point(ino, OsStr::from_bytes(at.name.as_bytes()), &mount_points).await?;
+        }
+        Ok(())
+    }
+
+    /// `EPERM` if the sticky bit keeps the caller of a transaction from removing this file. The caller's capability may
+    /// cover the directory but not the file: in a user namespace, it covers only the files whose ids are mapped there.
+    fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {
+        if !is_restricted(directory, file, self.credentials.uid) {
+            return Ok(());
+        }
+        // A root whose thread `/proc` does not show is assumed to have all capabilities.
+        let has_capability = rights::may_override_sticky(self.tid, self.credentials, file)
+            || rights::is_unknown_root(self.tid, self.credentials);
+        if has_capability { Ok(()) } else { Err(Errno::EPERM) }
+    }
+
+    /// `EBUSY` if one of the `mount_points` may be at this name, because a mount point cannot be removed or renamed.
+    async fn check_no_mount_point(&self, directory: Ino, name: &OsStr, mount_points: &[PathBuf]) -> Result<(), Errno> {
+        for point in mount_points.iter().filter(|point| point.ends_with(name)) {
+            if !self.is_elsewhere(point, directory).await {
+                return Err(Errno::EBUSY);
             }
         }
         Ok(())
