@@ -9,6 +9,7 @@
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::files::staged::ContentKey;
 use crate::operations::call::Call;
+use crate::operations::fencing::{Permit, Through};
 use fuser::Errno;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::syntax::StagedCas;
@@ -81,12 +82,9 @@ impl Call {
     /// caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
-        // `may_write` checks the caller, and gets `None` because `setxattr` comes through no open file. While a program
-        // of this mount holds a lock, or has lost one, that check holds only for the session that `may_write` returns.
-        // Otherwise any session will do, so take the live one.
-        let session = match self.may_write(None).await.map_err(failed)?.session() {
-            Some(session) => session,
-            None => self.proxy().session(self.deadline).await.map_err(failed)?,
+        let session = match self.permit_change(Through::NoHandle).await.map_err(failed)? {
+            Permit::LiveSession(session) | Permit::SessionOfLocks(session) => session,
+            Permit::AnySession => self.proxy().session(self.deadline).await.map_err(failed)?,
         };
         let timeout = self.deadline.saturating_duration_since(Instant::now());
         Ok(Sender { session, credentials: self.credentials, timeout })
@@ -97,7 +95,7 @@ impl Call {
     pub(super) async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
         // The kernel sees only a `setxattr`, and will not update the names that it has cached in the directory.
-        self.before_hidden_change(directory).await;
+        self.wait_until_no_name_is_cached(directory).await;
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let sender = self.sender().await?;
         let checks = transaction.checks.len();
