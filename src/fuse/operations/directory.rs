@@ -23,6 +23,7 @@ use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
 use keelfs_proxy::ask::{self, Ask, PAGE_ENTRIES, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
 const OFFSET_DOT: u64 = 1;
@@ -30,15 +31,17 @@ const OFFSET_DOT_DOT: u64 = 2;
 
 /// The reply to a listing request, which is filled entry by entry.
 pub trait Listing {
-    /// `false`: the reply is full and the entry was not added.
-    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool;
+    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> Result<(), ReplyFull>;
 }
 
+/// An entry was not added, because the reply has no room for it.
+pub struct ReplyFull;
+
 impl Listing for ReplyDirectory {
-    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool {
+    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> Result<(), ReplyFull> {
         let ino = INodeNo(attributes.ino.0);
         let is_full = ReplyDirectory::add(self, ino, offset, file_type(attributes.kind), OsStr::from_bytes(name));
-        !is_full
+        if is_full { Err(ReplyFull) } else { Ok(()) }
     }
 }
 
@@ -50,33 +53,56 @@ impl Call {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
         if offset < OFFSET_DOT_DOT {
-            let has_room = self.list_dots(ino, offset, listing).await?;
-            if !has_room {
+            let own = self.attributes(ino).await?;
+            if let Err(ReplyFull) = self.add_dots(ino, &own, offset, listing).await {
                 return Ok(());
             }
         }
+        self.add_entries(ino, handle, offset, listing).await
+    }
 
+    /// Add `.` and `..`, as far as they follow `offset`. `own` are the attributes of the directory `ino`.
+    async fn add_dots(
+        &self,
+        ino: Ino,
+        own: &Attributes,
+        offset: u64,
+        listing: &mut impl Listing,
+    ) -> Result<(), ReplyFull> {
+        if offset < OFFSET_DOT {
+            listing.add(OFFSET_DOT, b".", own)?;
+        }
+        // `..` shows the directory itself if its parent is outside the mount, or is deleted, as that of a removed
+        // directory may be.
+        let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
+        listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(own))
+    }
+
+    /// Add the other entries after `offset`, page by page, until the reply is full or the listing complete.
+    async fn add_entries(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
         // The cookie of the last entry that the kernel already has.
         let listed = cookie(offset);
-        // The offset 0 begins a new listing, so the former cursor does not apply.
-        let cursor = self.handles().cursor(handle).filter(|_| offset != 0);
-        // The read-ahead after the last reply holds this mutex while it runs. Wait for it, so that its page is not
-        // fetched twice. Without a cursor there is nothing to wait for, and the mutex is a new one. At the end of this
-        // function, the guard passes to the next read-ahead.
-        let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
-        let ahead_guard = ahead.clone().lock_owned().await;
+        let begins_anew = offset == 0;
+        let cursor = self.handles().cursor(handle).filter(|_| !begins_anew);
+
+        // Wait for the read-ahead after the last reply, so that its page is not fetched twice. The guard then passes to
+        // the next read-ahead.
+        let read_ahead_lock = match &cursor {
+            Some(cursor) => cursor.ahead.clone(),
+            None => Arc::default(),
+        };
+        let read_ahead_guard = read_ahead_lock.clone().lock_owned().await;
         let first_page = match &cursor {
-            Some(cursor) => resume(cursor.page, listed, |page| self.cached_page(ino, page)),
+            Some(cursor) => page_to_resume(cursor.page, listed, |page| self.cached_page(ino, page)),
             None => listed,
         };
 
-        // Add pages until the reply is full. All entries of the listing have cookies below `listing_end`.
+        // All entries of the listing have cookies below `listing_end`. The first page of a listing fixes it.
         let mut listing_end = cursor.map(|cursor| cursor.end);
         let mut last_page = first_page;
         let mut next = Some(first_page);
         while let Some(page) = next {
             // The kernel asks once more after the last entry. That needs no query if no cookie is left before the end.
-            // The next entry must follow both the listed entries and the cookie after which this page begins.
             let lowest_next_cookie = || listed.max(page) + 1;
             let is_complete = listing_end.is_some_and(|end| lowest_next_cookie() >= end);
             if is_complete {
@@ -85,15 +111,19 @@ impl Call {
             let Page { entries, end: current_end } = self.page(ino, page).await?;
             // A program such as `rm -r` changes the listed entries next, so write-behind may borrow them together.
             self.proxy().note_listed(ino, &entries);
-            // The first page of a listing fixes its end.
             let end = *listing_end.get_or_insert(current_end);
             // The cursor keeps the first page of this reply, because the kernel may pass only a part of the reply to
             // the program, and then continues from there.
-            self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: ahead.clone() });
-            next = fill(before(&entries, end), listed, listing);
+            self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: read_ahead_lock.clone() });
             last_page = page;
+
+            let entries = entries_before(&entries, end);
+            next = match add_page(entries, listed, listing) {
+                Ok(()) => next_page(entries),
+                Err(ReplyFull) => None,
+            };
         }
-        self.read_ahead(ino, last_page, ahead_guard);
+        self.read_ahead(ino, last_page, read_ahead_guard);
         Ok(())
     }
 
@@ -130,21 +160,6 @@ impl Call {
         }
     }
 
-    /// Add `.` and `..`. `false`: the reply is full.
-    async fn list_dots(&self, ino: Ino, offset: u64, listing: &mut impl Listing) -> Result<bool, Errno> {
-        let own = self.attributes(ino).await?;
-        if offset < OFFSET_DOT {
-            let is_added = listing.add(OFFSET_DOT, b".", &own);
-            if !is_added {
-                return Ok(false);
-            }
-        }
-        // `..` shows the directory itself if its parent is outside the mount, or is deleted, as that of a removed
-        // directory may be.
-        let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
-        Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
-    }
-
     /// The page that begins after the cookie `after`. Its `end` is greater than the cookies of all entries that the
     /// directory has now.
     async fn page(&self, ino: Ino, after: u64) -> Result<Page, Errno> {
@@ -167,7 +182,7 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
 /// Suppose that the pages 0 and 256 are cached, with 256 entries each, and that `listed` is 300. This skips page 0, and
 /// returns 256. Asking for a page 300 would make the node send the entries up to 512 again. A new page begins at
 /// `listed` only if the skipping ends there, or meets a page that is not cached.
-fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
+fn page_to_resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)
     {
@@ -180,20 +195,16 @@ fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<Directo
 }
 
 /// The entries of a page whose cookies are below the end of the listing.
-fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
+fn entries_before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
     &page[..page.partition_point(|entry| entry.cookie < listing_end)]
 }
 
-/// Add the entries of a page after the cookie `listed`, except for devices in snapshots, which are hidden. Returns the
-/// next page, or `None` if the reply is full or the listing complete.
-fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
+/// Add the entries of a page after the cookie `listed`, except for devices in snapshots, which are hidden.
+fn add_page(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Result<(), ReplyFull> {
     for entry in page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes)) {
-        let is_added = listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes);
-        if !is_added {
-            return None;
-        }
+        listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes)?;
     }
-    next_page(page)
+    Ok(())
 }
 
 fn offset(cookie: u64) -> u64 {
@@ -218,12 +229,12 @@ mod tests {
     }
 
     impl Listing for Buffer {
-        fn add(&mut self, offset: u64, name: &[u8], _: &Attributes) -> bool {
+        fn add(&mut self, offset: u64, name: &[u8], _: &Attributes) -> Result<(), ReplyFull> {
             if self.entries.len() == self.capacity {
-                return false;
+                return Err(ReplyFull);
             }
             self.entries.push((offset, name.to_vec()));
-            true
+            Ok(())
         }
     }
 
@@ -241,11 +252,12 @@ mod tests {
         let (mut names, mut from, mut first, mut read) = (Vec::new(), OFFSET_DOT_DOT, 0, BTreeSet::new());
         loop {
             let mut buffer = Buffer { capacity, entries: Vec::new() };
-            first = resume(first, cookie(from), |after| (caches && read.contains(&after)).then(|| page(after)));
+            first = page_to_resume(first, cookie(from), |after| (caches && read.contains(&after)).then(|| page(after)));
             let mut next = Some(first);
             while let Some(after) = next {
                 read.insert(after);
-                next = fill(&page(after), cookie(from), &mut buffer);
+                let entries = page(after);
+                next = add_page(&entries, cookie(from), &mut buffer).ok().and_then(|()| next_page(&entries));
             }
             let Some((last, _)) = buffer.entries.last() else { return (names, read.len()) };
             from = *last;
@@ -268,9 +280,9 @@ mod tests {
     #[test]
     fn a_listing_ends_with_the_entries_that_existed_when_it_began() {
         let page: Vec<_> = (1..=4).map(entry).collect();
-        assert_eq!(before(&page, 3).len(), 2);
-        assert_eq!(before(&page, 1).len(), 0);
-        assert_eq!(before(&page, u64::MAX).len(), 4);
+        assert_eq!(entries_before(&page, 3).len(), 2);
+        assert_eq!(entries_before(&page, 1).len(), 0);
+        assert_eq!(entries_before(&page, u64::MAX).len(), 4);
     }
 
     #[test]

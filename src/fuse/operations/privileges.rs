@@ -28,6 +28,13 @@ use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
+/// What must follow a change of attributes, so that a copy-up loses nothing.
+enum Restore {
+    Nothing,
+    /// The change drops these capabilities, so they must be set again.
+    Capabilities(Bytes),
+}
+
 impl Call {
     /// Choose the credentials for a write, so that it keeps the setuid and setgid bits only if `keeps_setuid`.
     ///
@@ -73,61 +80,72 @@ impl Call {
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
 
-        // Take the record of the last setter. If that is the caller, this change is a step of a copy-up.
+        // The record of the last setter serves only once. If it names the caller, this change is a step of a copy-up.
         let setter = self.privilege_setter();
         let sets_mode = changes.mode.is_some();
-        let previous_setter = self.handles().replace_privilege_setter(ino, None);
-        let is_copy_up = previous_setter == Some(setter);
-        let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
+        let is_copy_up = self.handles().replace_privilege_setter(ino, None) == Some(setter);
+        let restore = if is_copy_up { self.prepare_copy_up_step(ino, &mut changes).await? } else { Restore::Nothing };
 
-        // Before a write that must drop privileges, FUSE sends a request without any changes. Through an overlay, that
-        // request and a truncation come with the credentials of root, whoever the caller is. So for these two, do not
-        // rely on `keeps_setuid` alone, but check the thread's own rights too.
-        let precedes_write = changes == AttributeChanges::default();
-        let mut call = self.into_writer(keeps_setuid);
-        if precedes_write || changes.size.is_some() {
-            call = call.into_checked_writer();
-        }
-        // The calls above have turned a root who may not keep the bits into `NOBODY`. A request without changes drops
-        // nothing by itself, so drop the bits with a separate command.
-        let must_drop_bits = call.credentials.uid == NOBODY;
-        if precedes_write && must_drop_bits {
-            call.drop_set_id_bits(ino).await?;
-        }
+        let call = self.into_writer(keeps_setuid).prepare_loss_of_set_id_bits(ino, &changes).await?;
         let changed = call.change_attributes(ino, handle, changes).await?;
 
-        // The change has dropped the capabilities of a copy-up, so set them again.
-        if let Some(value) = capabilities {
+        if let Restore::Capabilities(value) = restore {
             let name = Bytes::from_static(CAPABILITIES);
             call.submit(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
         }
-        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step. But a setter's
-        // `chown` keeps the privileges, and must not keep any that another mount has set in between. So record a setter
-        // only for a file without a name, which no other mount can reach, or for a special file: overlayfs copies those
-        // under a name, but their privileges have no effect.
-        let is_special = !matches!(changed.kind, FileKind::File | FileKind::Directory);
-        if sets_mode && (is_special || call.handles().is_nameless(ino)) {
+        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step.
+        if sets_mode && call.may_have_setter(ino, changed.kind) {
             call.handles().replace_privilege_setter(ino, Some(setter));
         }
         Ok(changed)
     }
 
+    /// Whether a setter may be recorded for this inode. A setter's `chown` keeps the privileges, and must not keep any
+    /// that another mount has set in between.
+    fn may_have_setter(&self, ino: Ino, kind: FileKind) -> bool {
+        match kind {
+            // No other mount can reach an inode without a name.
+            FileKind::File | FileKind::Directory => self.handles().is_nameless(ino),
+            // overlayfs copies special files under a name, but their privileges have no effect.
+            _ => true,
+        }
+    }
+
     /// Prepare a step of a copy-up, so that it loses no privileges. A change of the owner would drop the two bits, so
-    /// the present mode is added to the `changes`. Returns the capabilities, if the changes will drop any.
-    async fn keep_privileges(&self, ino: Ino, changes: &mut AttributeChanges) -> Result<Option<Bytes>, Errno> {
+    /// the present mode is added to the `changes`.
+    async fn prepare_copy_up_step(&self, ino: Ino, changes: &mut AttributeChanges) -> Result<Restore, Errno> {
         let sets_owner = changes.uid.is_some() || changes.gid.is_some();
         let drops_capabilities = sets_owner || changes.size.is_some();
         if !drops_capabilities {
-            return Ok(None);
+            return Ok(Restore::Nothing);
         }
         if sets_owner {
             let file = self.ask_for_change(ask::attributes(ino)).await?;
             changes.mode.get_or_insert(file.mode);
         }
         match self.ask_for_change(ask::xattr(ino, Bytes::from_static(CAPABILITIES))).await {
-            Err(Errno::NO_XATTR) => Ok(None),
-            value => value.map(Some),
+            Err(Errno::NO_XATTR) => Ok(Restore::Nothing),
+            value => value.map(Restore::Capabilities),
         }
+    }
+
+    /// Make sure that a root who may not keep the setuid and setgid bits loses them. Returns the call with the
+    /// credentials for the `changes`.
+    ///
+    /// Before a write that must drop privileges, FUSE sends a request without any changes. Through an overlay, that
+    /// request and a truncation come with the credentials of root, whoever the caller is. So for these two, the
+    /// thread's own rights are checked too.
+    async fn prepare_loss_of_set_id_bits(self, ino: Ino, changes: &AttributeChanges) -> Result<Call, Errno> {
+        let precedes_write = *changes == AttributeChanges::default();
+        let truncates = changes.size.is_some();
+        let call = if precedes_write || truncates { self.into_checked_writer() } else { self };
+
+        // A request without changes drops nothing by itself, so that takes a separate command.
+        let must_drop_bits = call.credentials.uid == NOBODY;
+        if precedes_write && must_drop_bits {
+            call.drop_set_id_bits(ino).await?;
+        }
+        Ok(call)
     }
 
     /// Drop the setuid and setgid bits by allocating one byte: the state machine treats that as a write, but it changes
