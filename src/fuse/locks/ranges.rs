@@ -26,16 +26,15 @@ impl GrantedRanges {
         !self.0.is_empty()
     }
 
-    /// Remove all ranges. Returns whether there were any.
-    pub fn take(&mut self) -> bool {
-        !std::mem::take(&mut self.0).is_empty()
+    pub fn clear(&mut self) {
+        self.0 = Vec::new();
     }
 
     pub fn add(&mut self, grant: LockGrant) {
         // The new grant replaces the older ones that it covers, whatever their mode.
-        self.0.retain(|older| !(grant.range.start <= older.range.start && older.range.end <= grant.range.end));
+        self.0.retain(|older| !covers(grant.range, older.range));
         self.0.push(grant);
-        self.limit();
+        self.merge_if_too_many();
     }
 
     /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent.
@@ -49,11 +48,11 @@ impl GrantedRanges {
         for grant in older {
             self.0.extend(outside(grant.range, range).map(|part| LockGrant { range: part, ..grant }));
         }
-        self.limit();
+        self.merge_if_too_many();
     }
 
     /// Replace too many ranges by one that covers the whole file.
-    fn limit(&mut self) {
+    fn merge_if_too_many(&mut self) {
         if self.0.len() > RANGES_MAX {
             // The merged grant stands for the newest grant too, so it takes that grant's number. With a lower number,
             // `unlocked` could cut it for an unlock that was sent before the newest grant.
@@ -61,6 +60,10 @@ impl GrantedRanges {
             self.0 = vec![LockGrant { number, range: WHOLE_FILE }];
         }
     }
+}
+
+fn covers(outer: LockRange, inner: LockRange) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
 }
 
 /// The parts of `range` before and after `other`. A `LockRange` includes both its `start` and its `end`.

@@ -13,14 +13,34 @@
 use super::{LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
 
+/// What was closed.
+#[derive(Clone, Copy)]
+enum Close {
+    /// A descriptor of the process with this owner number.
+    Descriptor { owner: u64 },
+    /// The last descriptor of this handle.
+    Handle(u64),
+    /// All files, because the mount has ended.
+    Everything,
+}
+
+impl Close {
+    /// Whether the close ends the locks of this *requester*: an owner, with the handle and the session through which it
+    /// locks.
+    fn ends_locks_of(self, requester: Requester) -> bool {
+        match self {
+            Close::Descriptor { owner } => requester.owner == LockOwner::Posix(owner),
+            Close::Handle(handle) => requester.handle == handle,
+            Close::Everything => true,
+        }
+    }
+}
+
 impl LockTable {
     /// A process has closed a descriptor of the inode. This ends all its fcntl locks on the inode, whichever descriptor
     /// they were taken through. Returns the owners to release.
     pub fn flushed(&self, ino: Ino, owner: u64) -> Vec<LockOwner> {
-        let is_closed = |requester: &Requester| requester.owner == LockOwner::Posix(owner);
-        // The owner's locks end even if it has further handles of the inode, so no handle exempts it.
-        let stays_open = |_: &Requester| false;
-        self.take_owners(ino, is_closed, stays_open)
+        self.begin_releases(ino, Close::Descriptor { owner })
     }
 
     /// The last descriptor of a handle was closed. This ends all locks that were taken through it. Returns the owners
@@ -30,53 +50,40 @@ impl LockTable {
     /// Releasing the owner would end the locks of that file too. So an owner that uses the inode through another handle
     /// is not returned now, but when that handle is closed.
     pub fn released(&self, ino: Ino, handle: u64) -> Vec<LockOwner> {
-        let is_closed = |requester: &Requester| requester.handle == handle;
-        let stays_open = |requester: &Requester| requester.handle != handle;
-        self.take_owners(ino, is_closed, stays_open)
+        self.begin_releases(ino, Close::Handle(handle))
     }
 
     /// The mount has ended, which closes all its files. Returns the owners to release, each with its inode.
     pub fn all_released(&self) -> Vec<(Ino, LockOwner)> {
-        let is_closed = |_: &Requester| true;
-        let stays_open = |_: &Requester| false;
         let inodes: Vec<Ino> = self.state.lock().entries.keys().copied().collect();
         let mut all = Vec::new();
         for ino in inodes {
-            for owner in self.take_owners(ino, is_closed, stays_open) {
+            for owner in self.begin_releases(ino, Close::Everything) {
                 all.push((ino, owner));
             }
         }
         all
     }
 
-    /// Remove the granted locks of each requester that `is_closed`, and return their owners without duplicates. A
-    /// *requester* is an owner together with the handle and the session through which it locks. The release of the
-    /// returned owners counts as in progress.
-    ///
-    /// An owner is left out if it still holds or requests a lock as a requester that `stays_open`. Pending requests
-    /// stay in the table, because they may be granted later.
-    fn take_owners(
-        &self,
-        ino: Ino,
-        is_closed: impl Fn(&Requester) -> bool,
-        stays_open: impl Fn(&Requester) -> bool,
-    ) -> Vec<LockOwner> {
+    /// Remove the granted locks that the close ends, and return their owners without duplicates. The release of these
+    /// owners counts as in progress. Pending requests stay in the table, because they may be granted later.
+    fn begin_releases(&self, ino: Ino, close: Close) -> Vec<LockOwner> {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).map(Vec::as_mut_slice).unwrap_or_default();
         let mut owners = Vec::new();
-        for entry in entries.iter_mut().filter(|entry| is_closed(&entry.requester)) {
-            // `take` empties the granted ranges, and returns whether there were any.
-            let had_grants = entry.granted.take();
-            if had_grants {
+        for entry in entries.iter_mut().filter(|entry| close.ends_locks_of(entry.requester)) {
+            if entry.granted.is_any() {
                 owners.push(entry.requester.owner);
             }
+            entry.granted.clear();
         }
 
-        let is_in_use = |owner: &LockOwner| {
+        // Leave out an owner that holds or requests a lock through a handle that the close does not concern.
+        let is_still_in_use = |owner: &LockOwner| {
             let mut of_owner = entries.iter().filter(|entry| entry.requester.owner == *owner);
-            of_owner.any(|entry| stays_open(&entry.requester) && entry.is_active())
+            of_owner.any(|entry| entry.is_active() && !close.ends_locks_of(entry.requester))
         };
-        owners.retain(|owner| !is_in_use(owner));
+        owners.retain(|owner| !is_still_in_use(owner));
         owners.sort_unstable();
         owners.dedup();
 

@@ -38,17 +38,14 @@ impl LockTable {
             return Begin::Releasing;
         }
 
-        let entries = state.entries.entry(ino).or_default();
-        let has_lapsed = |other: Requester| other.handle == requester.handle && other.session != requester.session;
-        if entries.iter().any(|entry| entry.granted.is_any() && has_lapsed(entry.requester)) {
+        if state.has_lapsed(ino, requester) {
             return Begin::Lapsed;
         }
 
         // The owner of an `flock` is one open file, and so has one handle. If the table has this owner with another
         // handle, that is an earlier file, which was closed.
         if matches!(requester.owner, LockOwner::Flock(_)) {
-            let is_closed = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
-            let had_grants = state.take_granted(ino, is_closed);
+            let had_grants = state.clear_grants_of_other_handles(ino, requester);
             if had_grants {
                 let released_owners = 1;
                 state.release_started(ino, released_owners);
@@ -144,6 +141,13 @@ impl LockTable {
 }
 
 impl TableState {
+    /// Whether the requester's handle has got locks in another session.
+    fn has_lapsed(&self, ino: Ino, requester: Requester) -> bool {
+        let entries = self.entries.get(&ino).into_iter().flatten();
+        let mut of_handle = entries.filter(|entry| entry.requester.handle == requester.handle);
+        of_handle.any(|entry| entry.granted.is_any() && entry.requester.session != requester.session)
+    }
+
     fn end(&mut self, ino: Ino, requester: Requester, granted: Option<LockRange>) {
         if granted.is_some() {
             self.grants += 1;
@@ -165,12 +169,14 @@ impl TableState {
         self.end(ino, requester, granted);
     }
 
-    /// Remove the grants of the chosen requesters. Returns whether there were any.
-    fn take_granted(&mut self, ino: Ino, chosen: impl Fn(Requester) -> bool) -> bool {
-        let entries = self.entries.get_mut(&ino).into_iter().flatten().filter(|entry| chosen(entry.requester));
+    /// Remove the grants that the requester's owner has through other handles. Returns whether there were any.
+    fn clear_grants_of_other_handles(&mut self, ino: Ino, requester: Requester) -> bool {
+        let is_other_handle = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
+        let entries = self.entries.get_mut(&ino).into_iter().flatten();
         let mut had_grants = false;
-        for entry in entries {
-            had_grants |= entry.granted.take();
+        for entry in entries.filter(|entry| is_other_handle(entry.requester)) {
+            had_grants |= entry.granted.is_any();
+            entry.granted.clear();
         }
         self.remove_idle(ino);
         had_grants
