@@ -77,25 +77,12 @@ impl Closes {
 
 /// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
-    // `slot` is when the latest report would be sent if reports were `INTERVAL` apart. A report may be sent up to
-    // `AHEAD_MAX` before its slot. So after a quiet time, the first 30 reports go at once, with slots from 0.1 s to 3 s
-    // in the future. The 31st has its slot at 3.1 s, and waits for 0.1 s.
-    let mut slot = Instant::now();
+    let mut limit = RateLimit { slot: Instant::now() };
     while let Some(first) = closed.recv().await {
-        // If the cluster has refused the last report, put the slot so far ahead that this report waits for at least
-        // `UNSUPPORTED_TIME`.
         let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
-        let pause = if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
-        slot = slot.max(Instant::now()) + pause;
-
-        // Wait until the slot is near enough. A rename that needs a report ends the wait.
-        if slot > Instant::now() + AHEAD_MAX {
-            let is_urgent = timeout_at(slot - AHEAD_MAX, shared.urgent.notified()).await.is_ok();
-            if is_urgent {
-                // A program that renames its files probably does so again. Permit a new burst for its next closes.
-                slot = Instant::now();
-            }
-        }
+        // After a refusal, put the slot so far ahead that this report waits for at least `UNSUPPORTED_TIME`.
+        limit.advance_slot(if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL });
+        limit.wait_for_slot(&shared.urgent).await;
 
         // Report this close together with all that have arrived meanwhile.
         let more = std::iter::from_fn(|| closed.try_recv().ok());
@@ -104,6 +91,34 @@ async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Re
         for batch in sorted.chunks(CLOSED_FILES_MAX) {
             let deadline = Instant::now() + REPORT_TIME;
             tokio::spawn(report_batch(proxy.clone(), batch.to_vec(), deadline, shared.clone()));
+        }
+    }
+}
+
+/// Limits the rate of reports. Each report gets a *slot*, and may be sent up to [`AHEAD_MAX`] before it.
+///
+/// So after a quiet time, the first 30 reports go at once, with slots from 0.1 s to 3 s in the future. The 31st has its
+/// slot at 3.1 s, and waits for 0.1 s.
+struct RateLimit {
+    /// When the latest report would be sent if reports were [`INTERVAL`] apart.
+    slot: Instant,
+}
+
+impl RateLimit {
+    fn advance_slot(&mut self, pause: Duration) {
+        self.slot = self.slot.max(Instant::now()) + pause;
+    }
+
+    /// Wait until the slot is near enough, or until a rename needs the report.
+    async fn wait_for_slot(&mut self, urgent: &Notify) {
+        let is_near = self.slot <= Instant::now() + AHEAD_MAX;
+        if is_near {
+            return;
+        }
+        let is_urgent = timeout_at(self.slot - AHEAD_MAX, urgent.notified()).await.is_ok();
+        if is_urgent {
+            // A program that renames its files probably does so again. Permit a new burst for its next closes.
+            self.slot = Instant::now();
         }
     }
 }

@@ -29,10 +29,32 @@ pub struct Prefetch {
 struct ReadAhead {
     /// After so many further misses, the next page is read.
     misses_left: u32,
-    /// The next page begins after this *cookie*, the number that marks an entry's position; 0 is before the first
-    /// entry. `None`: [`Prefetch::missed`] has handed the cookie out, so that only one caller reads the page. The next
-    /// cookie comes from [`Prefetch::continues`], unless the listing has ended or the read has failed.
-    next: Option<u64>,
+    next: NextPage,
+}
+
+enum NextPage {
+    /// It begins after this *cookie*, the number that marks an entry's position.
+    After(u64),
+    /// [`Prefetch::missed`] has handed the cookie out, so that only one caller reads the page. The next cookie comes
+    /// from [`Prefetch::continues`], unless the listing has ended or the read has failed.
+    HandedOut,
+}
+
+impl ReadAhead {
+    /// Nothing is read yet. The cookie 0 is before the first entry.
+    const START: ReadAhead = ReadAhead { misses_left: MISSES_FIRST, next: NextPage::After(0) };
+
+    /// Count a miss. If a page is due now, hand out its cookie.
+    fn count_miss(&mut self) -> Option<u64> {
+        self.misses_left = self.misses_left.saturating_sub(1);
+        match self.next {
+            NextPage::After(cookie) if self.misses_left == 0 => {
+                self.next = NextPage::HandedOut;
+                Some(cookie)
+            }
+            NextPage::After(_) | NextPage::HandedOut => None,
+        }
+    }
 }
 
 impl Prefetch {
@@ -41,10 +63,8 @@ impl Prefetch {
     pub fn missed(&self, directory: Ino) -> Option<u64> {
         let mut directories = self.directories.lock();
         // Take the entry out and insert it again, which renews its expiry.
-        let mut ahead =
-            directories.remove(&directory).unwrap_or(ReadAhead { misses_left: MISSES_FIRST, next: Some(0) });
-        ahead.misses_left = ahead.misses_left.saturating_sub(1);
-        let due = if ahead.misses_left == 0 { ahead.next.take() } else { None };
+        let mut ahead = directories.remove(&directory).unwrap_or(ReadAhead::START);
+        let due = ahead.count_miss();
         directories.insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
         due
     }
@@ -52,7 +72,7 @@ impl Prefetch {
     /// The caller has read a page that ends at the cookie `after`, and the directory may have more entries. Without
     /// this call, no further page becomes due.
     pub fn continues(&self, directory: Ino, after: u64) {
-        let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: Some(after) };
+        let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: NextPage::After(after) };
         self.directories.lock().insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
     }
 }

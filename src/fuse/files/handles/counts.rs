@@ -8,51 +8,74 @@
 
 use super::records::{Handles, References};
 use keelfs_fs::Ino;
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
+
+/// The outcome of [`Handles::change`].
+pub(super) enum Change {
+    Applied,
+    /// The change would begin to use an orphan that the session has already reported as unused. Nothing has changed.
+    OrphanGivenUp,
+}
 
 impl Handles {
     /// Change the references to an inode, and tell the other parts of the mount what follows from that.
-    ///
-    /// Returns `false` if the change would begin to use an orphan that the session has already reported as unused. Then
-    /// nothing has changed.
-    pub(super) fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> bool {
+    pub(super) fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> Change {
         let mut all = self.references.lock();
         let before = all.get(&ino).copied().unwrap_or_default();
         let mut refs = before;
         change(&mut refs);
 
-        // Tell the proxy if the use begins or ends.
-        let is_used_by_lookup = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
-        refs.is_counted = refs.opens > 0 || is_used_by_lookup;
-        if refs.is_counted && !before.is_counted {
+        refs.is_in_use = self.counts_as_use(&refs);
+        if refs.is_in_use && !before.is_in_use {
             let may_use = self.proxy.opened(ino);
             if !may_use {
-                return false;
+                return Change::OrphanGivenUp;
             }
-        } else if before.is_counted && !refs.is_counted {
+        } else if before.is_in_use && !refs.is_in_use {
             self.proxy.closed(ino);
         }
 
-        if before.opens > 0 && refs.opens == 0 {
-            // The overlay remembers recent writes to mapped files, and forgets them at the last close. `references` is
-            // still locked, so the overlay hears of this close before the file can be opened again.
+        let is_last_close = before.opens > 0 && refs.opens == 0;
+        if is_last_close {
+            // The overlay remembers recent writes to mapped files, and forgets them now. `references` is still locked,
+            // so the overlay hears of this close before the file can be opened again.
             self.overlay.closed(ino);
         }
 
-        // Store the references, or drop all records of an inode that the kernel no longer knows.
-        if refs.opens > 0 || refs.lookups > 0 {
-            let is_new = all.insert(ino, refs).is_none();
-            // `crowded` wakes the thread that asks the kernel to forget inodes, which an older kernel cannot do.
-            if is_new && all.len() > self.known_max && self.forgets_on_request() {
-                self.crowded.notify_one();
-            }
+        let is_known = refs.opens > 0 || refs.lookups > 0;
+        if is_known {
+            self.store(&mut all, ino, refs);
         } else {
-            all.remove(&ino);
-            // If the inode is a directory, drop the record of the names that the kernel has looked up in it.
-            self.take_names(ino);
-            self.inodes.forget(ino);
+            self.drop_records(&mut all, ino);
         }
-        true
+        Change::Applied
+    }
+
+    fn counts_as_use(&self, refs: &References) -> bool {
+        let is_used_by_lookup = refs.lookups > 0 && self.will_forget_if_unused(refs);
+        refs.opens > 0 || is_used_by_lookup
+    }
+
+    fn will_forget_if_unused(&self, refs: &References) -> bool {
+        refs.is_removed_here || self.forgets_on_request()
+    }
+
+    /// Store the references. If the kernel now knows too many inodes, wake the thread that asks it to forget some.
+    fn store(&self, all: &mut HashMap<Ino, References>, ino: Ino, refs: References) {
+        let is_new = all.insert(ino, refs).is_none();
+        let adds_excess = is_new && all.len() > self.known_max;
+        if adds_excess && self.forgets_on_request() {
+            self.crowded.notify_one();
+        }
+    }
+
+    /// Drop all records of an inode that the kernel no longer knows.
+    fn drop_records(&self, all: &mut HashMap<Ino, References>, ino: Ino) {
+        all.remove(&ino);
+        // If the inode is a directory, drop the record of the names that the kernel has looked up in it.
+        self.take_names(ino);
+        self.inodes.forget(ino);
     }
 
     /// Count a close.
@@ -74,7 +97,7 @@ impl Handles {
     pub fn close_all(&self) {
         let all = std::mem::take(&mut *self.references.lock());
         for (ino, refs) in all {
-            if refs.is_counted {
+            if refs.is_in_use {
                 self.proxy.closed(ino);
             }
         }
@@ -120,7 +143,7 @@ impl Handles {
 
     /// Whether the proxy counts the inode as in use.
     pub fn is_in_use(&self, ino: Ino) -> bool {
-        self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_in_use)
     }
 
     /// Those of the inodes that the kernel knows and no process has open.

@@ -7,6 +7,7 @@
 //! The request may still fail after the count, and the kernel would never end a reference that it has not got. So each
 //! count returns a guard. If the guard is dropped before the reply, it takes the count back.
 
+use super::counts::Change;
 use super::records::Handles;
 use crate::files::alias::{Alias, is_alias};
 use fuser::FileHandle;
@@ -18,8 +19,10 @@ impl Handles {
     /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
     /// lost its names, and this session has already reported that it does not use it.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
-        let may_use = self.change(ino, |refs| refs.opens += 1);
-        may_use.then(|| OpenGuard { handles: Some(self.clone()), ino })
+        match self.change(ino, |refs| refs.opens += 1) {
+            Change::Applied => Some(OpenGuard { handles: Some(self.clone()), ino }),
+            Change::OrphanGivenUp => None,
+        }
     }
 
     /// As [`Handles::open`], for a file that was created without a name.
@@ -32,8 +35,10 @@ impl Handles {
     /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
     /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
-        let may_use = self.change(ino, |refs| refs.lookups += 1);
-        may_use.then(|| LookupGuard { handles: Some(self.clone()), ino })
+        match self.change(ino, |refs| refs.lookups += 1) {
+            Change::Applied => Some(LookupGuard { handles: Some(self.clone()), ino }),
+            Change::OrphanGivenUp => None,
+        }
     }
 
     /// As [`Handles::count_lookup`], for an inode in `.snapshots`. The kernel knows such an inode by an *alias*, whose

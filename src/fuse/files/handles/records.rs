@@ -78,7 +78,7 @@ pub(super) struct References {
     /// cluster, so that programs which watch the tree get an event.
     pub(super) is_written: bool,
     /// The mount has told the proxy that the inode is in use, and must tell it when the use ends.
-    pub(super) is_counted: bool,
+    pub(super) is_in_use: bool,
     /// An inode in `.snapshots` is known to the kernel by another number, its alias. This is what that number stands
     /// for.
     pub(super) alias: Option<Alias>,

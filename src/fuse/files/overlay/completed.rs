@@ -28,11 +28,11 @@ pub(super) struct Completed {
     pub(super) is_at_end: bool,
     /// The parts of the write that no page read has returned yet, as ranges of the file, in order. A cached page may be
     /// older than the write there, so these parts replace the bytes of any write-back.
-    pub(super) unread: Vec<Range<u64>>,
+    pub(super) not_yet_read: Vec<Range<u64>>,
     /// The parts of the write that the file still has, as far as the mount knows, in the same form. Once a page has
     /// been read, a program may store newer bytes into it. So these parts replace only bytes that the kernel has
     /// zeroed.
-    pub(super) current: Vec<Range<u64>>,
+    pub(super) still_in_file: Vec<Range<u64>>,
 }
 
 impl Completed {
@@ -41,31 +41,43 @@ impl Completed {
         self.data.len() + WRITE_OVERHEAD_BYTES
     }
 
-    /// A page read of this write's version or a later one has returned `bytes` from `offset` on. `pages` is the range
-    /// of the whole pages that it has filled, and begins at or after `offset`. If the bytes differ from the write, the
-    /// write has been overwritten or cleared since, perhaps by another mount. Then the overlap is no longer `current`.
-    pub(super) fn cut_if_replaced(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
+    /// Whether a write-back may still need a part of the write.
+    pub(super) fn is_needed(&self) -> bool {
+        !self.not_yet_read.is_empty() || !self.still_in_file.is_empty()
+    }
+
+    /// Never copy the write's bytes in this range into a write-back again.
+    pub(super) fn forget_range(&mut self, range: &Range<u64>) {
+        cut(&mut self.not_yet_read, range);
+        cut(&mut self.still_in_file, range);
+    }
+
+    /// Apply a page read of this write's version or a later one, which has returned `bytes` from `offset` on. `pages`
+    /// is the range of the whole pages that it has filled, and begins at or after `offset`.
+    pub(super) fn apply_page_read(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
+        cut(&mut self.not_yet_read, pages);
+
         let overlap = intersection(&(self.offset..self.offset + self.data.len() as u64), pages);
         if overlap.is_empty() {
             return;
         }
         // The overlap lies within both the write and the pages, so it begins before neither `self.offset` nor `offset`.
         let relative_to = |start: u64| (overlap.start - start) as usize..(overlap.end - start) as usize;
-        // `now_in_file` is `None` if the file ends before the end of the overlap, which counts as a difference too.
-        let now_in_file = bytes.get(relative_to(offset));
-        let written = self.data.get(relative_to(self.offset));
-        if now_in_file != written {
-            cut(&mut self.current, &overlap);
+        // If the file has other bytes, or ends within the overlap, the write was overwritten or cleared since, perhaps
+        // by another mount. Its bytes must not return.
+        let is_replaced = bytes.get(relative_to(offset)) != self.data.get(relative_to(self.offset));
+        if is_replaced {
+            cut(&mut self.still_in_file, &overlap);
         }
     }
 
-    /// The parts of this write that a write-back of `range` lacks, each as its offset in the file and its bytes. These
-    /// are the parts that no page read has returned, and the current parts within the `zeroed` ranges.
+    /// The parts of this write that a write-back of `range` lacks, each as its offset in the file and its bytes.
+    /// `zeroed`: the ranges of the write-back that the kernel may have zeroed.
     pub(super) fn newer_parts(&self, range: &Range<u64>, zeroed: &[Range<u64>]) -> impl Iterator<Item = (u64, &[u8])> {
-        let unread = self.unread.iter().map(|part| intersection(part, range));
-        let lost = self.current.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));
-        let parts = unread.chain(lost).filter(|part| !part.is_empty());
-        // `unread` and `current` begin as the range of the write, and only shrink. So each part lies within `data`.
+        let unread = self.not_yet_read.iter().map(|part| intersection(part, range));
+        let erased = self.still_in_file.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));
+        let parts = unread.chain(erased).filter(|part| !part.is_empty());
+        // Both lists begin as the range of the write, and only shrink. So each part lies within `data`.
         let in_data = |offset: u64| (offset - self.offset) as usize;
         parts.map(move |part| (part.start, &self.data[in_data(part.start)..in_data(part.end)]))
     }

@@ -8,7 +8,6 @@
 //! *page read* is a request with which the kernel fills its page cache. If it returns version 42 of the file, the pages
 //! that it fills contain all writes up to version 42.
 
-use super::ranges::cut;
 use super::records::InodeWrites;
 use super::shared::Overlay;
 use keelfs_fs::{Ino, LogIndex};
@@ -59,13 +58,9 @@ impl PageRead {
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version <= version) {
-            // These pages no longer lack the write, so remove them from its `unread` ranges.
-            cut(&mut write.unread, &pages);
-            // The write is still kept to repair bytes that the kernel zeroes by mistake (see `zeros`). But if the read
-            // has returned other bytes than were written, a later change has replaced them, and they must not return.
-            write.cut_if_replaced(&pages, self.offset, bytes);
+            write.apply_page_read(&pages, self.offset, bytes);
         }
-        state.forget_replaced(self.ino);
+        state.forget_unneeded(self.ino);
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct OverlayState {
     /// The memory that all remembered writes use.
     pub(super) bytes: usize,
     /// The id of the next write. Ids rise in the order of arrival.
-    pub(super) next: u64,
+    pub(super) next_id: u64,
     /// The task that forgets old writes is running.
     pub(super) is_sweeping: bool,
 }
@@ -42,7 +42,7 @@ pub(super) struct Remembered {
     pub(super) id: u64,
 }
 
-/// The record of one inode. It is removed when all its fields are empty or false.
+/// The record of one inode. It is removed when it is idle.
 #[derive(Default)]
 pub(super) struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
@@ -55,12 +55,35 @@ pub(super) struct InodeWrites {
     pub(super) completed: Vec<Completed>,
 }
 
+impl InodeWrites {
+    fn is_idle(&self) -> bool {
+        let has_requests = !self.page_reads.is_empty() || !self.in_flight.is_empty();
+        let has_records = self.has_pages || !self.completed.is_empty();
+        !has_requests && !has_records
+    }
+}
+
 /// A write or write-back in flight.
 pub(super) struct InFlight {
     pub(super) id: u64,
     pub(super) kind: WriteKind,
-    /// `None`: an append, whose offset is not known yet.
-    pub(super) range: Option<Range<u64>>,
+    pub(super) target: Target,
+}
+
+/// Where a request writes.
+pub(super) enum Target {
+    Range(Range<u64>),
+    /// The offset is not known yet.
+    Append,
+}
+
+impl Target {
+    fn may_overlap(&self, other: &Target) -> bool {
+        match (self, other) {
+            (Target::Range(one), Target::Range(other)) => !intersection(one, other).is_empty(),
+            (Target::Append, _) | (_, Target::Append) => true,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,14 +95,11 @@ pub(super) enum WriteKind {
 }
 
 impl InFlight {
-    /// Whether `later` must wait until this request has ended.
-    pub(super) fn blocks(&self, later: &InFlight) -> bool {
-        let overlap = match (&self.range, &later.range) {
-            (Some(one), Some(other)) => !intersection(one, other).is_empty(),
-            // An append, whose offset is unknown, may overlap anything.
-            _ => true,
-        };
-        self.id < later.id && self.kind != later.kind && overlap
+    /// Whether `other` must wait until this request has ended.
+    pub(super) fn blocks(&self, other: &InFlight) -> bool {
+        let is_earlier = self.id < other.id;
+        let conflicts = self.kind != other.kind && self.target.may_overlap(&other.target);
+        is_earlier && conflicts
     }
 }
 
@@ -88,19 +108,23 @@ impl OverlayState {
     pub(super) fn forget_old(&mut self, now: Instant) {
         while let Some(&Remembered { since, ino, id }) = self.remembered.front() {
             let is_over_limit = self.bytes > REMEMBERED_BYTES_MAX;
-            if now.duration_since(since) < REMEMBERED_TIME && !is_over_limit {
+            let is_old = now.duration_since(since) >= REMEMBERED_TIME;
+            let is_due = is_old || is_over_limit;
+            if !is_due {
                 break;
             }
             self.remembered.pop_front();
-            match self.inodes.get(&ino) {
-                // A page read in flight may still return bytes from before the write. So keep the write for another
-                // round.
-                Some(inode) if !inode.page_reads.is_empty() && !is_over_limit => {
-                    self.remembered.push_back(Remembered { since: now, ino, id });
-                }
-                _ => self.forget(ino, id),
+            if self.is_being_read(ino) && !is_over_limit {
+                // The page read may still return bytes from before the write. So keep the write for another round.
+                self.remembered.push_back(Remembered { since: now, ino, id });
+            } else {
+                self.forget(ino, id);
             }
         }
+    }
+
+    fn is_being_read(&self, ino: Ino) -> bool {
+        self.inodes.get(&ino).is_some_and(|inode| !inode.page_reads.is_empty())
     }
 
     fn forget(&mut self, ino: Ino, id: u64) {
@@ -110,23 +134,16 @@ impl OverlayState {
         self.remove_idle(ino);
     }
 
-    /// Forget the writes that no write-back can need any more. A write-back needs two kinds of parts of a write:
-    ///
-    /// * `unread` parts, which no page read has returned yet, so that a cached page may still have older bytes.
-    /// * `current` parts, which the file still has. They repair a page in which [the kernel has zeroed](super::zeros)
-    ///   bytes, because it took them to be beyond the end of the file.
-    pub(super) fn forget_replaced(&mut self, ino: Ino) {
+    /// Forget the writes that no write-back can need any more.
+    pub(super) fn forget_unneeded(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
-        let is_replaced = |write: &mut Completed| write.unread.is_empty() && write.current.is_empty();
-        let forgotten: usize = inode.completed.extract_if(.., is_replaced).map(|write| write.bytes()).sum();
+        let unneeded = inode.completed.extract_if(.., |write| !write.is_needed());
+        let forgotten: usize = unneeded.map(|write| write.bytes()).sum();
         self.bytes -= forgotten;
     }
 
     pub(super) fn remove_idle(&mut self, ino: Ino) {
-        let is_idle = |inode: &InodeWrites| {
-            !inode.has_pages && inode.page_reads.is_empty() && inode.in_flight.is_empty() && inode.completed.is_empty()
-        };
-        if self.inodes.get(&ino).is_some_and(is_idle) {
+        if self.inodes.get(&ino).is_some_and(InodeWrites::is_idle) {
             self.inodes.remove(&ino);
         }
     }

@@ -5,7 +5,6 @@
 //! that write. So the overlay remembers recent writes, and [copies their bytes into such a page](super). It must forget
 //! bytes that the file no longer has, and it may forget a write once no page can be older.
 
-use super::ranges::cut;
 use super::records::{OverlayState, REMEMBERED_TIME};
 use keelfs_fs::{Ino, LogIndex};
 use parking_lot::Mutex;
@@ -38,11 +37,9 @@ impl Overlay {
         let mut state = self.state.lock();
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version < version) {
-            // These two lists have the ranges of the write that may still be copied into a write-back.
-            cut(&mut write.unread, &range);
-            cut(&mut write.current, &range);
+            write.forget_range(&range);
         }
-        state.forget_replaced(ino);
+        state.forget_unneeded(ino);
     }
 
     /// The last handle was closed, so forget the file's writes. No outdated page can be written back any more: a

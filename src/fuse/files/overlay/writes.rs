@@ -9,7 +9,7 @@
 //! them.
 
 use super::completed::Completed;
-use super::records::{InFlight, Remembered, WriteKind};
+use super::records::{InFlight, Remembered, Target, WriteKind};
 use super::shared::Overlay;
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Ino, LogIndex};
@@ -20,22 +20,22 @@ use std::time::Instant;
 impl Overlay {
     /// A write has arrived from the kernel. `range` is `None` for an append. Must be called in the order of arrival.
     pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> PendingWrite {
-        self.arrived(ino, WriteKind::Write, range)
+        self.enqueue(ino, WriteKind::Write, range.map_or(Target::Append, Target::Range))
     }
 
     /// As [`Overlay::write_arrived`], for pages of a mapping that the kernel writes back.
     pub fn write_back_arrived(self: &Arc<Self>, ino: Ino, range: Range<u64>) -> PendingWrite {
-        self.arrived(ino, WriteKind::WriteBack, Some(range))
+        self.enqueue(ino, WriteKind::WriteBack, Target::Range(range))
     }
 
-    fn arrived(self: &Arc<Self>, ino: Ino, kind: WriteKind, range: Option<Range<u64>>) -> PendingWrite {
+    fn enqueue(self: &Arc<Self>, ino: Ino, kind: WriteKind, target: Target) -> PendingWrite {
         let mut state = self.state.lock();
-        let id = state.next;
-        state.next += 1;
+        let id = state.next_id;
+        state.next_id += 1;
         let inode = state.inodes.entry(ino).or_default();
         // A write-back proves that the kernel has pages of the file.
         inode.has_pages |= kind == WriteKind::WriteBack;
-        inode.in_flight.push(InFlight { id, kind, range });
+        inode.in_flight.push(InFlight { id, kind, target });
         PendingWrite { overlay: self.clone(), ino, id }
     }
 }
@@ -108,11 +108,9 @@ impl PendingWrite {
         let range = offset..offset.saturating_add(data.len() as u64);
         // A write that reaches the end of the file may have been an append, whose bytes the kernel may zero.
         let is_at_end = range.end == size;
-        // At first, the whole write is `unread`, as the kernel has read none of it into its pages. The whole write is
-        // also `current`, as no later change is known to have replaced any of it in the file.
-        let unread = Vec::from([range.clone()]);
-        let current = Vec::from([range]);
-        let write = Completed { id: self.id, version, offset, data, is_at_end, unread, current };
+        let not_yet_read = Vec::from([range.clone()]);
+        let still_in_file = Vec::from([range]);
+        let write = Completed { id: self.id, version, offset, data, is_at_end, not_yet_read, still_in_file };
         let bytes = write.bytes();
         // Writes may complete in another order than the cluster has applied them, so sort them by version.
         let position = inode.completed.partition_point(|other| other.version < version);
