@@ -64,7 +64,7 @@ impl CachedAttributes {
                 return Duration::ZERO;
             }
         }
-        let is_known = self.inodes.with(ino, |inode| inode.note_grant(now + *time)).is_some();
+        let is_known = self.inodes.with(ino, |inode| inode.record_grant(now + *time)).is_some();
         if !is_known {
             return Duration::ZERO;
         }

@@ -58,15 +58,33 @@ struct Move {
 #[derive(Clone, Copy)]
 struct Node {
     id: INodeNo,
-    /// Where the kernel has the node. `None`: no lookup by name has found it yet, as with an NFS file handle, so the
-    /// kernel can attach it anywhere without a move.
-    parent: Option<INodeNo>,
-    /// The kernel has tried to move the node out of `parent`, and the outcome is unknown.
-    may_have_left: bool,
-    /// When `parent` was set.
+    place: Place,
+    /// When the node was added, or last placed in a parent.
     placed: Instant,
     /// The number of replies with this node that the kernel has not forgotten.
     lookups: u64,
+}
+
+/// Where the kernel has a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// No lookup by name has found the node yet, as with an NFS file handle. The kernel can attach it anywhere without
+    /// a move.
+    Detached,
+    /// In this parent.
+    In(INodeNo),
+    /// The kernel has tried to move the node out of this parent, and the outcome is unknown.
+    MayHaveLeft(INodeNo),
+}
+
+impl Node {
+    /// The last parent in which the kernel is known to have had the node.
+    fn parent(&self) -> Option<INodeNo> {
+        match self.place {
+            Place::Detached => None,
+            Place::In(parent) | Place::MayHaveLeft(parent) => Some(parent),
+        }
+    }
 }
 
 /// How a request has found a directory.
@@ -111,7 +129,7 @@ impl DirectoryNodes {
             // If the directory has several nodes, `..` gets the one that was placed last.
             Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
-        table.node(id).lookups += 1;
+        table.get_or_add(id).lookups += 1;
         id
     }
 
@@ -123,7 +141,7 @@ impl DirectoryNodes {
         if node == about {
             table.place(node, new_parent);
         } else {
-            table.note_retry(tid);
+            table.expect_retry(tid);
         }
     }
 
@@ -150,7 +168,8 @@ impl DirectoryNodes {
 
     /// Whether the inode has no duplicates, and is not being moved. Only then may the kernel cache its attributes.
     pub fn has_one_stable_node(&self, ino: Ino) -> bool {
-        self.0.lock().nodes(ino).iter().all(|node| node.id.0 == ino.0 && !node.may_have_left)
+        let is_stable_original = |node: &Node| node.id.0 == ino.0 && !matches!(node.place, Place::MayHaveLeft(_));
+        self.0.lock().nodes(ino).iter().all(is_stable_original)
     }
 
     /// All ids by which the kernel may know an inode.
@@ -165,33 +184,23 @@ impl DirectoryNodes {
 impl NodeTable {
     /// The node with which to answer a lookup that has found this directory in `parent`.
     fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, duplicates: Duplicates) -> INodeNo {
-        // The kernel needs no move if the directory is new to it, has no parent yet, or is already in this parent.
         let Some(node) = self.in_parent_or_newest(ino, parent) else {
+            // The directory is new to the kernel.
             self.place(INodeNo(ino.0), parent);
             return INodeNo(ino.0);
         };
-        if node.parent.is_none() {
-            self.place(node.id, parent);
-            return node.id;
-        }
-        if node.parent == Some(parent) && !node.may_have_left {
-            return node.id;
-        }
+        let former_parent = match node.place {
+            Place::Detached => {
+                self.place(node.id, parent);
+                return node.id;
+            }
+            Place::In(current) if current == parent => return node.id,
+            Place::In(former) | Place::MayHaveLeft(former) => former,
+        };
 
-        // The node may be in another parent, so replying with it would make the kernel try a move. That must be avoided
-        // in two cases:
-        //
-        // * This is already the second try of the system call, so the program would get the `ESTALE`.
-        // * The kernel would have to move the node below itself. For example, another mount has turned `d/p` into
-        //   `p/d`, and the kernel still has `p` in `d`. The call would fail with `ELOOP`, and would not be repeated.
-        let move_would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
-        // Suppose that the parent has the two nodes P1 and P2, the kernel has the directory in P1, and this lookup is
-        // in P2. A move to P2 would change the `..` of all processes that work in the directory. So P2 gets its own
-        // duplicate of the directory.
-        let is_duplicate_of_parent = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
-        let is_in_duplicate = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_duplicate_of_parent));
-        let needs_duplicate = move_would_fail || is_in_duplicate;
-        if needs_duplicate
+        // The node may be in another parent, so a reply with it makes the kernel try a move.
+        let must_avoid_move = self.would_fail_move(node.id, parent, caller) || self.is_in_duplicate_of(ino, parent);
+        if must_avoid_move
             && duplicates == Duplicates::Allowed
             && let Some(duplicate) = self.unused_id(ino)
         {
@@ -199,21 +208,39 @@ impl NodeTable {
             return duplicate;
         }
 
-        // Reply with the existing node, and let the kernel try the move.
         if caller.arrived > node.placed {
             // The thread's next request will show the outcome to `note_request`.
-            self.node(node.id).may_have_left = true;
+            self.get_or_add(node.id).place = Place::MayHaveLeft(former_parent);
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
         } else {
             // The node was placed while this lookup was running, as by a rename of this mount. The lookup may have
             // found the name from before that rename, so `parent` must not be recorded as the node's new place. Without
             // a recorded move the mount cannot learn the outcome, so it assumes that the kernel repeats the call.
-            self.note_retry(caller.tid);
+            self.expect_retry(caller.tid);
         }
         node.id
     }
 
-    fn note_retry(&mut self, tid: u32) {
+    /// Whether a move of the node to `parent` could make the caller's system call fail for good.
+    fn would_fail_move(&self, node: INodeNo, parent: INodeNo, caller: Caller) -> bool {
+        let is_second_try = self.retrying.get(&caller.tid).is_some();
+        if is_second_try {
+            // The program would get the `ESTALE`.
+            return true;
+        }
+        // A node cannot move below itself, as when another mount has turned `d/p` into `p/d`, and the kernel still has
+        // `p` in `d`. The call would fail with `ELOOP`, and would not be repeated.
+        self.is_above(node, parent)
+    }
+
+    /// Whether the kernel has the directory in another node of the same parent directory. A move out of that node would
+    /// change the `..` of all processes that work in the directory, so `parent` needs its own duplicate of it.
+    fn is_in_duplicate_of(&self, ino: Ino, parent: INodeNo) -> bool {
+        let is_duplicate = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
+        self.nodes(ino).iter().filter_map(Node::parent).any(is_duplicate)
+    }
+
+    fn expect_retry(&mut self, tid: u32) {
         self.retrying.insert(tid, (), Instant::now() + RETRY_TIME);
     }
 
@@ -224,23 +251,23 @@ impl NodeTable {
     /// The node of a directory in this parent, or else the node that was placed last.
     fn in_parent_or_newest(&self, ino: Ino, parent: INodeNo) -> Option<Node> {
         let nodes = self.nodes(ino);
-        nodes.iter().rfind(|node| node.parent == Some(parent)).or(nodes.last()).copied()
+        nodes.iter().rfind(|node| node.parent() == Some(parent)).or(nodes.last()).copied()
     }
 
-    /// The node with this id, which is added if it is unknown.
-    fn node(&mut self, id: INodeNo) -> &mut Node {
+    fn get_or_add(&mut self, id: INodeNo) -> &mut Node {
         let nodes = self.directories.entry(inode_of(id)).or_insert_with(|| Vec::with_capacity(1));
         let position = nodes.iter().position(|node| node.id == id).unwrap_or(nodes.len());
         if position == nodes.len() {
-            nodes.push(Node { id, parent: None, may_have_left: false, placed: Instant::now(), lookups: 0 });
+            nodes.push(Node { id, place: Place::Detached, placed: Instant::now(), lookups: 0 });
         }
         &mut nodes[position]
     }
 
     /// Record that the kernel has this node in this parent.
     fn place(&mut self, id: INodeNo, parent: INodeNo) {
-        let node = self.node(id);
-        *node = Node { parent: Some(parent), may_have_left: false, placed: Instant::now(), ..*node };
+        let node = self.get_or_add(id);
+        node.place = Place::In(parent);
+        node.placed = Instant::now();
         if let Some(nodes) = self.directories.get_mut(&inode_of(id)) {
             nodes.sort_by_key(|node| node.placed);
         }
@@ -248,7 +275,7 @@ impl NodeTable {
 
     /// Whether `upper` is `lower` or one of its ancestors in the kernel.
     fn is_above(&self, upper: INodeNo, lower: INodeNo) -> bool {
-        let parent_of = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent;
+        let parent_of = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent();
         // The walk needs a limit: after moves with an unknown outcome, the recorded parents may form a cycle.
         let mut ancestors = std::iter::successors(Some(lower), parent_of).take(self.directories.len());
         ancestors.any(|id| id == upper)

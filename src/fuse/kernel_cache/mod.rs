@@ -132,7 +132,7 @@ impl KernelCache {
     /// revoke the grants for all attributes that depend on one of the objects. `None`: anything may change.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
-            names.doubt(objects);
+            names.put_in_doubt(objects);
         }
         self.attributes.invalidate(objects);
     }
@@ -144,7 +144,7 @@ impl KernelCache {
     /// revokes the grants for the attributes of the directories that contain those names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
-            let parents = names.note_change_by_other(objects);
+            let parents = names.prepare_change_by_other(objects);
             self.attributes.invalidate(Some(&parents));
         }
     }

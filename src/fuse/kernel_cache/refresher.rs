@@ -51,6 +51,13 @@ struct RefreshRequest {
     done: Sender<bool>,
 }
 
+/// The outcome of one try to correct the kernel's copy.
+enum Try {
+    Accepted,
+    Discarded,
+    StatxFailed,
+}
+
 /// The handle of the refresher's thread, which ends when this is dropped.
 pub struct Refresher {
     /// The major and minor device number of the mount.
@@ -121,22 +128,23 @@ fn open_any(file: &FileDescriptors) -> Option<OwnedFd> {
 /// Returns whether the kernel has accepted a reply to the refresher within [`TRIES`].
 fn ask_until_accepted(file: &OwnedFd) -> bool {
     for _ in 0..TRIES {
-        let Some(is_accepted) = ask_and_compare(file) else { return false };
-        if is_accepted {
-            return true;
+        match ask_and_compare(file) {
+            Try::Accepted => return true,
+            Try::Discarded => continue,
+            Try::StatxFailed => return false,
         }
     }
     false
 }
 
-/// Force a request, and return whether the kernel's copy then equals the reply to it. `None`: `statx` has failed.
-fn ask_and_compare(file: &OwnedFd) -> Option<bool> {
+/// Force a request, and compare the kernel's copy with the reply to it.
+fn ask_and_compare(file: &OwnedFd) -> Try {
     // After a refresh, the mount assumes that the copy has all attributes of the reply on which the kernel bases
     // decisions. So compare the permissions and the link count too, and not only the size.
     let decisive = |stat: Statx| (stat.stx_size, stat.stx_mode, stat.stx_uid, stat.stx_gid, stat.stx_nlink);
-    let replied = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC)?;
-    let copy = statx(file, Path::new(""), AtFlags::STATX_DONT_SYNC)?;
-    Some(decisive(replied) == decisive(copy))
+    let Some(replied) = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC) else { return Try::StatxFailed };
+    let Some(copy) = statx(file, Path::new(""), AtFlags::STATX_DONT_SYNC) else { return Try::StatxFailed };
+    if decisive(replied) == decisive(copy) { Try::Accepted } else { Try::Discarded }
 }
 
 /// Identify the file at `path`, or `from` itself if the path is empty. This sends no request to the mount.

@@ -55,7 +55,7 @@ impl Programs for Losses {
         // The mount normally never gives the kernel older attributes than before. But without the lost changes, the
         // cluster's attributes of these inodes may be older, and the kernel must get them.
         for ino in borrowed {
-            self.inodes.with(*ino, |inode| inode.note_lost_changes());
+            self.inodes.with(*ino, |inode| inode.allow_older_attributes());
         }
 
         self.queued.lock().writers.clear();

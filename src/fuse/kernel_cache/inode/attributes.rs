@@ -22,52 +22,62 @@ use super::replies::Caller;
 use crate::callers::UNKNOWN_THREAD;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
 use keelfs_fs::Attributes;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 impl KernelInode {
     /// Record that a reply with the newest attributes is about to be sent. `is_discarded`: a notification precedes the
     /// reply, so the kernel will discard it.
     ///
-    /// Returns the time until which to delay the reply. A reply is delayed if the kernel needs it while notifications,
-    /// or replies to the writes of other threads, are in flight. The delay may not save this reply, because its request
-    /// has already begun. But it saves the reply to the caller's next request, which begins after those updates.
+    /// Returns the time until which to delay the reply, if it must be delayed.
     pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
-        let newest = self.newest;
-        let new = DecisiveAttributes::of(&newest);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
-        // The mount cannot see the size in the copy, and keeps an upper and a lower bound of it. The kernel may accept
-        // this reply, so the upper bound must cover the new size.
-        self.size.upper_bound = self.size.upper_bound.max(new.size);
+        // The kernel may accept the reply, so the upper bound of its size must cover the new size.
+        self.size.upper_bound = self.size.upper_bound.max(self.newest_size());
 
-        // Protect a reply that the kernel needs, during the delay and until the caller has processed it.
-        let needs_reply = self.needs_reply();
-        let delay_until = if needs_reply { self.replies.invalidating.until(caller) } else { None };
-        if needs_reply {
-            // The kernel's copy is outdated in more than its times.
-            self.lower_steadiness(Steadiness::Unsteady);
-            // `accepted` holds the attributes that the mount has expected in the copy until now.
-            self.has_new_permissions |= self.accepted.permissions != new.permissions;
-            let delay = delay_until.map_or(Duration::ZERO, |until| until - self.now);
-            self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
+        if !self.needs_reply() {
+            // A discard can at worst leave too small a size in the copy, which the lower bound covers.
+            self.expect_acceptance(caller);
+            return None;
         }
 
-        // `accept` sets the lower bound to the new size. But if the kernel discards the reply, the copy keeps its old
-        // size. So first compute the bound that holds in both cases.
-        let lower_bound_if_discarded = self.size.lower_bound.min(new.size);
+        // The delay may not save this reply, because its request has already begun. But it saves the reply to the
+        // caller's next request, which begins after the notifications and writes that are in flight now.
+        let delay_until = self.replies.invalidating.until(caller);
+        self.protect_needed_reply(caller, delay_until.unwrap_or(self.now));
 
-        // Decide whether to expect the new attributes in the copy from now on. If the kernel needs the reply and may
-        // discard it, `accepted` must stay as it is, so that the next reply counts as needed too. If the kernel does
-        // not need the reply, a discard can at worst leave too small a size, which the lower bound covers.
         let may_be_discarded = is_discarded || delay_until.is_some();
-        let is_accepted = if needs_reply { !may_be_discarded } else { true };
-        if is_accepted {
-            self.accept(&newest);
-        }
-        // An older reply that is still in flight may make the kernel discard this reply too, and keep a smaller size.
-        if !is_accepted || self.replies.outdated.until(caller).is_some() {
-            self.size.lower_bound = lower_bound_if_discarded;
+        if may_be_discarded {
+            // `accepted` stays as it is, so that the next reply counts as needed too.
+            self.size.lower_bound = self.lower_bound_if_discarded();
+        } else {
+            self.expect_acceptance(caller);
         }
         delay_until
+    }
+
+    /// Protect a needed reply from now until the caller has processed it.
+    fn protect_needed_reply(&mut self, caller: Caller, send_at: Instant) {
+        // The kernel needs the reply because its copy is outdated in more than the times.
+        self.lower_steadiness(Steadiness::Unsteady);
+        self.has_new_permissions |= self.accepted.permissions != DecisiveAttributes::of(&self.newest).permissions;
+        let delay = send_at - self.now;
+        self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
+    }
+
+    /// Expect the newest attributes in the copy from now on.
+    fn expect_acceptance(&mut self, caller: Caller) {
+        let lower_bound_if_discarded = self.lower_bound_if_discarded();
+        let newest = self.newest;
+        self.accept(&newest);
+        // An older reply in flight may still make the kernel discard this reply, and keep a smaller size.
+        if self.replies.outdated.overlaps(caller) {
+            self.size.lower_bound = lower_bound_if_discarded;
+        }
+    }
+
+    /// The lower bound of the kernel's size that holds whether the kernel accepts or discards the newest attributes.
+    pub(super) fn lower_bound_if_discarded(&self) -> u64 {
+        self.size.lower_bound.min(self.newest_size())
     }
 
     /// Record that a reply contains these attributes, and mark them as settled or steady if their time has come.
@@ -80,35 +90,37 @@ impl KernelInode {
         if *replied != self.newest {
             return false;
         }
+        let has_waited = |since: Instant| caller.arrived >= since + SETTLE_TIME;
 
-        // `SETTLE_TIME` counts from the first reply that the kernel cannot have discarded, because no older attributes,
-        // no notification and no reply to a write were in flight. `sent` is the time of that reply, and is cleared when
-        // any attribute changes. `steady_sent` is the same, but survives a change of only the times.
-        let discarding = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
-        let is_undisturbed = discarding.iter().all(|replies| replies.until(caller).is_none());
-        if is_undisturbed && !self.needs_reply() {
-            self.caching.steady_sent.get_or_insert(self.now);
-            let sent = *self.caching.sent.get_or_insert(self.now);
-            self.caching.is_settled |= is_getattr && caller.arrived >= sent + SETTLE_TIME;
+        // Both waits begin with the first reply that the kernel cannot have discarded.
+        if self.is_undisturbed(caller) && !self.needs_reply() {
+            self.caching.steady_wait_began.get_or_insert(self.now);
+            let began = *self.caching.settle_wait_began.get_or_insert(self.now);
+            self.caching.is_settled |= is_getattr && has_waited(began);
         }
+        if is_getattr {
+            self.caching.kernel_has_inode = true;
+            if self.caching.steady_wait_began.is_some_and(has_waited) {
+                self.caching.steadiness = Steadiness::Steady;
+            }
+        }
+
         // With settled attributes, no reply with a larger size is in flight any more.
         if self.caching.is_settled {
             self.size.upper_bound = self.accepted.size;
         }
-
-        // A request for attributes also proves that the inode exists in the kernel, so that notifications reach it.
-        self.caching.is_created |= is_getattr;
-
-        // The attributes become steady after the same time, but a change of the times does not restart that wait.
-        if is_getattr && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
-            self.caching.steadiness = Steadiness::Steady;
-        }
         self.caching.is_settled && !self.has_outdated_pages()
     }
 
+    /// Whether the caller's request overlaps no older attributes, no notification, and no reply to a write.
+    fn is_undisturbed(&self, caller: Caller) -> bool {
+        let disturbances = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
+        !disturbances.iter().any(|replies| replies.overlaps(caller))
+    }
+
     /// Record that the kernel may cache the attributes, under a lease that ends at this time.
-    pub fn note_grant(&mut self, lease_end: Instant) {
-        self.caching.granted = Some(lease_end);
+    pub fn record_grant(&mut self, lease_end: Instant) {
+        self.caching.granted_until = Some(lease_end);
         // Before the mount raises the size, it must wait for the threads that may be reading cached pages. It usually
         // learns of them from their requests for the attributes. Now any thread can read without such a request.
         self.pages.readers.note(UNKNOWN_THREAD, self.now);
@@ -118,7 +130,7 @@ impl KernelInode {
     /// of the lease of that permission. `None`: the kernel had no permission. It must then not be notified, because the
     /// notification could make it discard a reply that it needs.
     pub fn revoke_grant(&mut self) -> Option<Instant> {
-        let lease_end = self.caching.granted.take()?;
+        let lease_end = self.caching.granted_until.take()?;
         // The notification makes the kernel discard the replies in flight, whichever thread they are for.
         self.replies.revoking.add(UNKNOWN_THREAD, self.now, PROCESS_TIME);
         Some(lease_end)

@@ -65,7 +65,7 @@ pub struct Size {
 #[cfg_attr(test, derive(Clone))]
 pub struct Pages {
     /// No cached page is older than this version of the file. `None`: there are no pages.
-    pub(super) version: Option<LogIndex>,
+    pub(super) oldest_version: Option<LogIndex>,
     /// When the kernel has last asked for data to fill a page.
     pub(super) last_read: Option<Instant>,
     /// The threads that may be reading the pages.
@@ -85,18 +85,18 @@ pub struct Pages {
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Caching {
-    /// When the wait for settled attributes began. `None`: no undisturbed reply was sent since an attribute changed.
-    pub(super) sent: Option<Instant>,
+    /// The time of the first undisturbed reply since any attribute has changed, if there was such a reply.
+    pub(super) settle_wait_began: Option<Instant>,
     /// The attributes are [settled](KernelInode::settle), and the kernel has no older ACL.
     pub(super) is_settled: bool,
-    /// `Some`: the mount has let the kernel cache the attributes, under a lease that ends at this time.
-    pub granted: Option<Instant>,
+    /// If the mount has let the kernel cache the attributes: the end of the lease under which it has done so.
+    pub granted_until: Option<Instant>,
     pub(super) steadiness: Steadiness,
-    /// When the wait for steady attributes began. `None`: no undisturbed reply was sent since `steadiness` was lowered.
-    pub(super) steady_sent: Option<Instant>,
+    /// The time of the first undisturbed reply since `steadiness` was lowered, if there was such a reply.
+    pub(super) steady_wait_began: Option<Instant>,
     /// The kernel has asked for the attributes, which proves that it has created its own inode. Until then, a
     /// notification may find no inode, and have no effect.
-    pub(super) is_created: bool,
+    pub(super) kernel_has_inode: bool,
     /// The number of the kernel's requests for an ACL that have found one, or that are still running. Unless this is 0,
     /// the kernel may have cached an ACL.
     pub(super) acl_reads: u32,
@@ -119,8 +119,8 @@ pub(super) enum Steadiness {
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct NameUse {
-    /// The hash of the parent and the name in the last lookup. `None`: there was no lookup yet.
-    pub(super) hash: Option<u64>,
+    /// The hash of the parent and the name in the last lookup, if there was one.
+    pub(super) last_lookup: Option<u64>,
     /// When the inode was last renamed, or found under another name.
     pub(super) moved: Option<Instant>,
 }
@@ -197,36 +197,45 @@ impl KernelInode {
         if is_older || *found == self.newest {
             return;
         }
-        self.note_difference(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
+        self.lower_steadiness_if_different(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
         self.newest = *found;
 
         // The new attributes must settle anew.
-        self.caching.sent = None;
+        self.caching.settle_wait_began = None;
         self.caching.is_settled = false;
         // All replies that are in flight now were made before these attributes were known.
         self.replies.outdated = self.replies.all;
     }
 
-    /// The changes that write-behind had queued are lost, so the cluster has older attributes than this record. Reset
-    /// the ctime, so that the cluster's next answer counts as the newest.
-    pub fn note_lost_changes(&mut self) {
+    /// Let the cluster's next answer count as the newest, by resetting the ctime. When changes that write-behind had
+    /// queued are lost, the cluster has older attributes than this record.
+    pub fn allow_older_attributes(&mut self) {
         self.newest.ctime = Timestamp::default();
+    }
+
+    /// The size that the kernel should have. It counts as 0 for anything but a file.
+    pub(super) fn newest_size(&self) -> u64 {
+        DecisiveAttributes::of(&self.newest).size
+    }
+
+    /// Whether the newest size is smaller than the size that the mount expects in the kernel's copy.
+    pub(super) fn has_shrunk(&self) -> bool {
+        self.newest_size() < self.accepted.size
     }
 
     /// Whether the kernel lacks something that only a reply can bring. A notification can raise the size, but cannot
     /// lower it, or set the permissions or the number of links.
     pub(super) fn needs_reply(&self) -> bool {
-        let old = self.accepted;
-        let new = DecisiveAttributes::of(&self.newest);
-        old.permissions != new.permissions || old.nlink != new.nlink || old.size > new.size
+        let newest = DecisiveAttributes::of(&self.newest);
+        self.has_shrunk() || !self.accepted.is_same_except_size(newest)
     }
 
     /// Record that the kernel is about to accept a reply with these attributes.
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = DecisiveAttributes::of(replied);
         self.size.lower_bound = self.accepted.size;
-        // `replied` may be older than the newest attributes. The copy then lacks a change, so lower the steadiness.
-        self.note_difference(self.accepted, DecisiveAttributes::of(&self.newest));
+        // `replied` may be older than the newest attributes. The copy then lacks a change.
+        self.lower_steadiness_if_different(self.accepted, DecisiveAttributes::of(&self.newest));
     }
 }
 
@@ -238,5 +247,9 @@ impl DecisiveAttributes {
         let size = if inode.kind == FileKind::File { inode.size } else { 0 };
         let permissions = Permissions { mode: inode.mode, uid: inode.uid, gid: inode.gid };
         DecisiveAttributes { permissions, nlink, size }
+    }
+
+    pub(super) fn is_same_except_size(self, other: DecisiveAttributes) -> bool {
+        self.permissions == other.permissions && self.nlink == other.nlink
     }
 }

@@ -27,7 +27,7 @@ impl KernelInode {
     /// the mount would not know that the change concerns this name.
     pub fn note_lookup(&mut self, at: &Location) -> bool {
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
-        let former_hash = self.name.hash.replace(hash);
+        let former_hash = self.name.last_lookup.replace(hash);
         if former_hash.is_some_and(|former| former != hash) {
             self.note_move();
         }
@@ -47,14 +47,17 @@ impl KernelInode {
     /// 3. Another client removes the name.
     /// 4. The thread continues, and the kernel caches the removed name.
     pub fn may_delay_lookup(&self, is_open: bool) -> bool {
-        // At the first lookup, the kernel creates its own inode, and may wait for memory. The kernel has that inode
-        // already if there was an earlier lookup, or if the kernel has asked for the inode's attributes.
-        let is_new = self.name.hash.is_none() && !self.caching.is_created;
+        // At the first lookup, the kernel creates its own inode, and may wait for memory.
+        let kernel_has_inode = self.name.last_lookup.is_some() || self.caching.kernel_has_inode;
+        if !kernel_has_inode {
+            return true;
+        }
+
         // If the reply has a size or a modification time that is new to the kernel, the thread drops the file's cached
         // pages, and may have to wait for them. An open file can get such pages at any moment. Nothing is new once the
         // attributes are *settled*, which means that the kernel certainly has the newest ones.
-        let may_drop_pages = (is_open || self.uses_pages()) && !self.caching.is_settled;
-        is_new || may_drop_pages
+        let may_have_pages = is_open || self.uses_pages();
+        may_have_pages && !self.caching.is_settled
     }
 
     pub fn note_move(&mut self) {
@@ -68,8 +71,7 @@ impl KernelInode {
     /// Whether the kernel certainly has the newest mode, owner and number of links. That matters where names are
     /// cached: a cached name causes no lookup, so the mount has no occasion to repeat the kernel's permission check.
     pub fn has_known_permissions(&self) -> bool {
-        let newest = DecisiveAttributes::of(&self.newest);
-        let has_sent_newest = self.accepted.permissions == newest.permissions && self.accepted.nlink == newest.nlink;
+        let has_sent_newest = self.accepted.is_same_except_size(DecisiveAttributes::of(&self.newest));
         // The kernel can discard a reply without telling the mount. `needs_recheck` says that it may have discarded the
         // reply with another client's change of the mode or the owner.
         has_sent_newest && !self.needs_recheck()

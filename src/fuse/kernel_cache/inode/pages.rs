@@ -10,16 +10,18 @@ use super::replies::Caller;
 use crate::kernel_cache::times::{CLEAR_TIME, LATE_TIME};
 use keelfs_fs::LogIndex;
 
+/// Older than any real version of a file, so pages with this version count as outdated until they are dropped.
+const OUTDATED_VERSION: LogIndex = LogIndex(0);
+
 impl KernelInode {
     /// Record that the kernel asks for data to fill pages.
     pub fn note_page_read(&mut self, caller: Caller) {
-        // The recorded version is that of the oldest cached page, so a later read must not raise it.
-        self.pages.version.get_or_insert(self.newest.version);
+        self.pages.oldest_version.get_or_insert(self.newest.version);
         self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
         // If another thread has made a hole and may not have processed its reply yet, that thread may overwrite the
         // pages of this read with zeros (see `note_hole`).
-        let may_be_zeroed = self.pages.clearing.until(caller).is_some();
+        let may_be_zeroed = self.pages.clearing.overlaps(caller);
         if may_be_zeroed {
             self.mark_pages_outdated();
         }
@@ -36,14 +38,13 @@ impl KernelInode {
         }
     }
 
-    /// Record that the kernel may have pages with bytes that the file does not have. The pages get the version 0, which
-    /// is older than any real version, so they count as outdated until they are dropped.
+    /// Record that the kernel may have pages with bytes that the file does not have.
     pub fn mark_pages_outdated(&mut self) {
-        self.pages.version = Some(LogIndex(0));
+        self.pages.oldest_version = Some(OUTDATED_VERSION);
     }
 
     pub fn has_pages(&self) -> bool {
-        self.pages.version.is_some()
+        self.pages.oldest_version.is_some()
     }
 
     /// Whether a thread may be using pages. A thread that has found a page goes on using it even if the page is dropped
@@ -53,7 +54,7 @@ impl KernelInode {
     }
 
     pub fn has_outdated_pages(&self) -> bool {
-        self.pages.version.is_some_and(|version| version < self.newest.version)
+        self.pages.oldest_version.is_some_and(|version| version < self.newest.version)
     }
 
     /// The notification that drops the pages from this offset on. `None`: the kernel has no pages of the file.

@@ -69,11 +69,19 @@ impl Unprocessed {
         self.until = self.until.max(Some(now + time));
     }
 
+    /// Whether one of these replies, to another thread, may have been in flight since the caller's request arrived.
+    pub(super) fn overlaps(&self, caller: Caller) -> bool {
+        self.until(caller).is_some()
+    }
+
     /// Until when these replies can interfere with the caller's request. The time may have passed by now. `None`: all
     /// of them had been processed when that request arrived.
     pub fn until(&self, caller: Caller) -> Option<Instant> {
-        // A thread that sends a request has processed its own earlier replies.
         let are_callers_own = caller.tid != UNKNOWN_THREAD && caller.tid == self.tid;
-        self.until.filter(|until| *until > caller.arrived && !are_callers_own)
+        if are_callers_own {
+            // A thread that sends a request has processed its own earlier replies.
+            return None;
+        }
+        self.until.filter(|until| *until > caller.arrived)
     }
 }

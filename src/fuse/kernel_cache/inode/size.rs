@@ -19,9 +19,8 @@
 //! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send.
 //!
 //! The mount cannot see when a thread runs, so it assumes that a reply is in flight for a fixed time: usually the short
-//! [`PROCESS_TIME`], or else the long [`LATE_TIME`]. Each field of [`self.replies`](super::replies::Replies) records
-//! one kind of what may be in flight. On such a field, `add` records a reply with its time. `until(caller)` is `Some`
-//! if a recorded reply to another thread may have been in flight since the caller's request arrived.
+//! [`PROCESS_TIME`], or else the long [`LATE_TIME`]. [`self.replies`](super::replies::Replies) records what may be in
+//! flight, by its kind.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -30,6 +29,7 @@ use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use keelfs_fs::{Attributes, LogIndex};
 use std::time::{Duration, Instant};
 
+/// A file that grows, and what must precede an ordinary reply.
 impl KernelInode {
     /// Record a *short read*: a reply that fills cached pages with the data of `version`, but with fewer bytes than
     /// requested, so that it ends at the offset `end`. The kernel takes `end` for the end of the file, and lowers the
@@ -46,82 +46,103 @@ impl KernelInode {
 
     /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
     ///
-    /// This is a choice between the two: a notification reliably drops pages and raises the size, but it makes the
-    /// kernel discard the reply. In the three cases below, the reply cannot be relied on anyway.
+    /// A notification reliably drops pages and raises the size, but it makes the kernel discard the reply. So if the
+    /// caller needs what only the reply can bring, the reply goes alone, unless it is unreliable anyway.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
-        let size = DecisiveAttributes::of(&self.newest).size;
         // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
-        let has_grown = is_open && size > self.size.lower_bound;
-
-        // Case 1: an older reply to another thread is in flight, say with the size 100, and the file now has 200 bytes.
-        // The kernel would accept the 100, and then discard the 200. So a notification must discard the older reply.
-        // That holds even if the copy is expected to have 300, so that the file seems to have shrunk.
-        let must_discard_older = has_grown && self.replies.outdated.until(caller).is_some();
-        let may_seem_shorter = must_discard_older && size < self.accepted.size;
-
-        // Case 2: a notification or the reply to another thread's write is in flight, which may make the kernel discard
-        // this reply. So a further notification does no harm. It helps if it can raise the size, or if the caller may
-        // read outdated pages. A seek reads no pages.
-        let may_be_discarded = self.replies.invalidating.until(caller).is_some();
-        let notification_helps = may_be_discarded && (has_grown || purpose != Purpose::SeekEnd);
-
-        // Case 3: a truncation or an allocation is extending the file. Meanwhile the kernel discards all other replies,
-        // and `stat` shows at most the size in the copy. The size must be raised even without `has_grown`, because
-        // `lower_bound` may come from a reply that was discarded. A `stat` has the purpose `Unknown`.
-        let is_stat_limited = purpose == Purpose::Unknown && self.is_resizing(caller);
-
-        let is_reply_unreliable = may_seem_shorter || notification_helps || is_stat_limited;
-        if !is_reply_unreliable && self.prefers_reply(caller, purpose) {
-            return None;
-        }
-
+        let has_grown = is_open && self.may_seem_shorter();
+        // If an older reply is in flight, say with the size 100 while the file has 200 bytes, the kernel would accept
+        // the 100, and then discard the 200.
+        let must_discard_older = has_grown && self.replies.outdated.overlaps(caller);
         let drops_pages = self.has_outdated_pages();
-        let is_needed = drops_pages || has_grown || is_stat_limited;
-        is_needed.then_some(Update {
+        let update = Update {
             drop_from: drops_pages.then_some(0),
             awaits_readers: drops_pages,
             discards: must_discard_older,
-            extend_to: Some(size),
-        })
+            extend_to: Some(self.newest_size()),
+        };
+
+        // During a resize the kernel discards all other replies, and `stat` shows at most the size in the copy. So
+        // raise the size even without `has_grown`: the lower bound may come from a reply that was discarded.
+        let may_be_stat = purpose == Purpose::Unknown;
+        if may_be_stat && self.is_resizing(caller) {
+            return Some(update);
+        }
+
+        let has_work = has_grown || drops_pages;
+        if !has_work {
+            return None;
+        }
+
+        // The older reply must go even if the file seems to have shrunk, as when the copy is expected to have 300.
+        if must_discard_older && self.has_shrunk() {
+            return Some(update);
+        }
+
+        // If a notification or the reply to a write may discard this reply anyway, a further notification does no harm.
+        let may_read_pages = purpose != Purpose::SeekEnd;
+        let helps_caller = has_grown || may_read_pages;
+        if helps_caller && self.replies.invalidating.overlaps(caller) {
+            return Some(update);
+        }
+
+        if self.prefers_reply(caller, purpose) { None } else { Some(update) }
     }
 
-    /// Whether to send the reply alone, because a notification would make the kernel discard the reply. That is so if
-    /// the caller needs something that only a reply can bring, such as a smaller size. The caller must also find no
-    /// outdated page afterwards, unless it only seeks.
+    /// Whether the kernel may have a smaller size than the newest one.
+    fn may_seem_shorter(&self) -> bool {
+        self.size.lower_bound < self.newest_size()
+    }
+
+    /// Whether the caller needs something that only a reply can bring, such as a smaller size, and would find no
+    /// outdated page after the reply alone. Pages do not matter to a seek.
     fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
-        let size = DecisiveAttributes::of(&self.newest).size;
-        let has_shrunk = size < self.accepted.size;
         // When the kernel accepts a reply with a new size, it drops the pages by itself. Rely on that only if no reply
         // to another thread is in flight, which could make the kernel discard this one.
-        let reply_drops_pages = size != self.accepted.size && self.replies.all.until(caller).is_none();
+        let reply_drops_pages = self.newest_size() != self.accepted.size && !self.replies.all.overlaps(caller);
         let leaves_no_old_pages = !self.has_outdated_pages() || reply_drops_pages;
         match purpose {
             Purpose::Unknown => self.needs_reply() && leaves_no_old_pages,
-            Purpose::SeekEnd => has_shrunk,
-            Purpose::ReadPages => has_shrunk && leaves_no_old_pages,
+            Purpose::SeekEnd => self.has_shrunk(),
+            Purpose::ReadPages => self.has_shrunk() && leaves_no_old_pages,
         }
     }
 
     /// Record that the notifications of this update are about to be sent.
     pub fn note_update(&mut self, update: Update, caller: Caller) {
         if update.drop_from == Some(0) {
-            self.pages.version = None;
+            self.pages.oldest_version = None;
         }
-        self.note_invalidation(update.extend_to.unwrap_or(0), caller);
+        if let Some(size) = update.extend_to {
+            self.raise_size(size);
+        }
+        self.add_invalidating(caller.tid);
     }
 
     /// Record that a notification, or the reply to a write, is about to update the copy. The kernel then discards the
     /// replies in flight, and its size is at least `min_size`. So a `min_size` of 0 leaves the size as it is.
     pub fn note_invalidation(&mut self, min_size: u64, caller: Caller) {
+        self.raise_size(min_size);
+        self.add_invalidating(caller.tid);
+    }
+
+    fn raise_size(&mut self, min_size: u64) {
         self.accepted.size = self.accepted.size.max(min_size);
         self.size.lower_bound = self.size.lower_bound.max(min_size);
         self.size.upper_bound = self.size.upper_bound.max(min_size);
-        // The mount delays replies while anything in `invalidating` is in flight, so that time is short. The time in
-        // `all` is long, because `prefers_reply` would leave outdated pages in the cache if it ended too early.
-        self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
-        self.replies.all.add(caller.tid, self.now, LATE_TIME);
     }
 
+    /// Record an update of the copy as in flight for this thread. It makes the kernel discard the other replies.
+    fn add_invalidating(&mut self, tid: u32) {
+        // The mount delays replies while anything in `invalidating` is in flight, so that time is short. The time in
+        // `all` is long, because `prefers_reply` would leave outdated pages in the cache if it ended too early.
+        self.replies.invalidating.add(tid, self.now, PROCESS_TIME);
+        self.replies.all.add(tid, self.now, LATE_TIME);
+    }
+}
+
+/// Truncations and allocations of this mount.
+impl KernelInode {
     /// A *resize* has arrived: a truncation or an allocation that may extend the file. Until its caller has processed
     /// the reply, the kernel discards all other replies, and `stat` on Linux 7.3 shows at most the size in the copy.
     pub fn begin_resize(&mut self) {
@@ -148,10 +169,13 @@ impl KernelInode {
         self.size.refreshing = None;
         self.note_unconditional(tid, PROCESS_TIME);
     }
+}
 
+/// A file that shrinks, and its refresh.
+impl KernelInode {
     /// Whether the kernel may have, or may yet take, a larger size than the newest one.
     pub fn may_seem_longer(&self) -> bool {
-        self.size.upper_bound > DecisiveAttributes::of(&self.newest).size
+        self.size.upper_bound > self.newest_size()
     }
 
     /// Whether a reply to another thread, which the kernel never discards, may still bring a larger size back.
@@ -170,26 +194,31 @@ impl KernelInode {
         let new = DecisiveAttributes::of(&self.newest);
         self.size.refreshing = Some(self.newest);
         self.has_new_permissions |= self.accepted.permissions != new.permissions;
-        self.size.lower_bound = self.size.lower_bound.min(new.size);
-        let outdated_pages = self.pages.version.take_if(|version| *version < self.newest.version);
-        outdated_pages.is_some()
+        self.size.lower_bound = self.lower_bound_if_discarded();
+
+        let has_outdated_pages = self.has_outdated_pages();
+        if has_outdated_pages {
+            self.pages.oldest_version = None;
+        }
+        has_outdated_pages
     }
 
     /// Record the end of a refresh. `is_accepted`: the kernel has accepted a reply to the refresher.
     pub fn end_refresh(&mut self, is_accepted: bool, caller: Caller) {
-        // A refresh also counts as failed if the file was truncated meanwhile. `note_truncation` has then cleared
-        // `refreshing`.
-        let refreshing = self.size.refreshing.take();
-        let Some(replied) = refreshing.filter(|_| is_accepted) else {
-            // A reply to the refresher may still be in flight, and make the kernel discard the reply to the caller. So
-            // record it under an unknown thread. Under the caller's id, `until(caller)` would take it for a reply to
-            // the caller itself, and ignore it.
-            return self.note_invalidation(0, Caller { tid: UNKNOWN_THREAD, ..caller });
-        };
+        match self.size.refreshing.take() {
+            Some(replied) if is_accepted => self.accept_refresh(&replied, caller),
+            // The refresh has failed, or a truncation has cleared `refreshing` meanwhile. A reply to the refresher may
+            // still be in flight, and make the kernel discard the reply to the caller. Under the caller's id it would
+            // count as processed, so record it under an unknown thread.
+            _ => self.add_invalidating(UNKNOWN_THREAD),
+        }
+    }
 
+    /// Record that the kernel has accepted the reply to the refresher.
+    fn accept_refresh(&mut self, replied: &Attributes, caller: Caller) {
         // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size. If
         // such a reply is in flight, the copy will end up with the size in that reply.
-        self.accept(&replied);
+        self.accept(replied);
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
         self.note_invalidation(replied.size, caller);
 
@@ -198,19 +227,17 @@ impl KernelInode {
         // writes wait until the caller has used the new size. They wait for everything in `protected`.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
+}
 
+/// Unconditional replies.
+impl KernelInode {
     /// Record that the newest attributes are about to be sent in an unconditional reply. Returns the notification that
     /// must precede the reply. `found`: the attributes that the request has found, which may be older.
     pub fn prepare_unconditional(&mut self, found: &Attributes, caller: Caller, is_open: bool) -> Option<Update> {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
 
-        // The kernel will accept this reply, so notifications are needed only if the file has grown. Choose them as for
-        // a seek, which also needs only the size. Even if a seek would need none, the cached page in which the file has
-        // ended so far must be dropped: with the larger size, programs would read the zeros after the former end.
-        let has_grown = new.size > self.size.lower_bound;
-        let update = if has_grown { self.update_before_reply(caller, is_open, Purpose::SeekEnd) } else { None };
-        let update = update.or(self.update_before_growth(new.size));
+        let update = self.update_before_unconditional(caller, is_open);
         if let Some(update) = update {
             self.note_update(update, caller);
         }
@@ -223,6 +250,19 @@ impl KernelInode {
         self.size.unconditional = new.size;
         self.note_unconditional(caller.tid, LATE_TIME);
         update
+    }
+
+    /// The kernel will accept an unconditional reply, so notifications must precede it only if the file has grown.
+    fn update_before_unconditional(&self, caller: Caller, is_open: bool) -> Option<Update> {
+        // Choose them as for a seek, which also needs only the size.
+        if self.may_seem_shorter()
+            && let Some(update) = self.update_before_reply(caller, is_open, Purpose::SeekEnd)
+        {
+            return Some(update);
+        }
+        // Even if a seek would need none, the cached page in which the file has ended so far must be dropped: with the
+        // larger size, programs would read the zeros after the former end.
+        self.update_before_growth(self.newest_size())
     }
 
     /// This thread gets a reply that the kernel never discards, and is given this time to process it.
@@ -239,7 +279,7 @@ impl KernelInode {
 
     /// Whether the file has grown, and an unconditional reply to another thread may still bring a smaller size back.
     pub fn would_lose_growth(&self, caller: Caller) -> bool {
-        DecisiveAttributes::of(&self.newest).size > self.size.lower_bound && self.awaits_unconditional(caller)
+        self.may_seem_shorter() && self.awaits_unconditional(caller)
     }
 
     /// Whether the caller must still wait for another thread to process an unconditional reply. The wait has a limit,

@@ -24,20 +24,37 @@ impl KernelInode {
     /// makes the kernel discard the replies that it has not processed yet. With steady attributes that is harmless:
     /// those replies bring nothing decisive that the copy lacks.
     pub fn is_steady(&self, replied: &Attributes, caller: Caller) -> bool {
-        // The kernel must have created its inode, or the notification that ends the caching could have no effect.
-        // And no *unconditional* reply may be unprocessed: the kernel never discards such a reply, as to `chmod`, so
-        // it could still bring older attributes back.
-        let kernel_is_current = self.caching.is_created
-            && self.caching.steadiness == Steadiness::Steady
-            && !self.awaits_unconditional(caller);
-        // A cached ACL may be outdated although all decisive attributes are current. And when a file with cached pages
-        // changes, the mount must wait for the threads that may be reading the pages. It learns of those threads only
-        // from their requests for the attributes, which caching would prevent.
-        let has_acl_or_pages = self.may_have_acl() || self.uses_pages();
+        *replied == self.newest && self.is_copy_current(caller) && self.can_do_without_requests(replied.kind)
+    }
+
+    /// Whether the copy has the newest decisive attributes, and a notification can end their caching.
+    fn is_copy_current(&self, caller: Caller) -> bool {
+        // Without an inode in the kernel, the notification would have no effect.
+        if !self.caching.kernel_has_inode {
+            return false;
+        }
+        // The kernel never discards an *unconditional* reply, as to `chmod`, which could bring older attributes back.
+        if self.awaits_unconditional(caller) {
+            return false;
+        }
+        self.caching.steadiness == Steadiness::Steady
+    }
+
+    /// Whether the mount can do without the kernel's requests for the attributes, which caching would prevent.
+    fn can_do_without_requests(&self, kind: FileKind) -> bool {
+        // A cached ACL may be outdated although all decisive attributes are current.
+        if self.may_have_acl() {
+            return false;
+        }
+        // When a file with cached pages changes, the mount must wait for the threads that may be reading the pages. It
+        // learns of those threads only from their requests.
+        if self.uses_pages() {
+            return false;
+        }
         // After a directory has moved, the kernel must move it in its own cache too, which can fail. The mount learns
-        // of the success only from the kernel's next request for the directory's attributes.
-        let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
-        *replied == self.newest && kernel_is_current && !has_acl_or_pages && !is_moving
+        // of the success only from the kernel's next request.
+        let is_moving = kind == FileKind::Directory && self.has_moved_lately();
+        !is_moving
     }
 
     /// The kernel asks for an ACL, and will cache the answer.
@@ -63,7 +80,7 @@ impl KernelInode {
     /// again. But `end` can also lie beyond the newest size: for an append, the kernel computes `end` from the size in
     /// its copy, and another mount may have truncated the file. The kernel's size is then too large.
     pub fn adjust_steadiness_to_write(&mut self, end: u64) {
-        let size = DecisiveAttributes::of(&self.newest).size;
+        let size = self.newest_size();
         if end > size {
             self.lower_steadiness(Steadiness::Unsteady);
         } else if end == size && self.caching.steadiness == Steadiness::Grown {
@@ -91,11 +108,11 @@ impl KernelInode {
     }
 
     /// Lower the steadiness if the kernel may keep the `old` attributes, and they differ from the `new` ones.
-    pub(super) fn note_difference(&mut self, old: DecisiveAttributes, new: DecisiveAttributes) {
+    pub(super) fn lower_steadiness_if_different(&mut self, old: DecisiveAttributes, new: DecisiveAttributes) {
         if old == new {
             return;
         }
-        let has_only_grown = new.size > old.size && new.permissions == old.permissions && new.nlink == old.nlink;
+        let has_only_grown = new.size > old.size && new.is_same_except_size(old);
         // `Grown` says that the kernel lacks nothing but the size. That is untrue if the kernel lacked more before.
         let was_unsteady = self.caching.steadiness == Steadiness::Unsteady;
         self.lower_steadiness(if has_only_grown && !was_unsteady { Steadiness::Grown } else { Steadiness::Unsteady });
@@ -104,6 +121,6 @@ impl KernelInode {
     /// Set the steadiness, and restart the wait after which the attributes count as steady again.
     pub(super) fn lower_steadiness(&mut self, steadiness: Steadiness) {
         self.caching.steadiness = steadiness;
-        self.caching.steady_sent = None;
+        self.caching.steady_wait_began = None;
     }
 }

@@ -70,7 +70,28 @@ pub struct Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.names.state.lock().grants.note_sent(self.caller.tid, self.caller.arrived);
+        self.names.state.lock().grants.mark_sent(self.caller.tid, self.caller.arrived);
+    }
+}
+
+/// The state of a thread when a wait first looked at it, after its reply had woken it.
+enum FirstLook {
+    /// The thread slept again, or `/proc` no longer showed it.
+    Asleep,
+    Awake(Awake),
+}
+
+impl FirstLook {
+    fn at(tid: u32) -> FirstLook {
+        Awake::of(tid).map_or(FirstLook::Asleep, FirstLook::Awake)
+    }
+
+    /// Whether the thread has proved by now, by sleeping or running in user mode, that it has processed its reply.
+    fn has_proof(&self) -> bool {
+        match self {
+            FirstLook::Asleep => true,
+            FirstLook::Awake(awake) => !awake.may_be_stalled(),
+        }
     }
 }
 
@@ -79,13 +100,7 @@ impl CachedNames {
     /// are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // A change waits for a name for `STALLED_THREAD_TIME` at most. Beyond the cache time, that wait must cover:
-        // * one tick, because the kernel still uses a name in the tick in which its time ends
-        //   (`fuse_dentry_revalidate`);
-        // * another tick, by which the coarse clock in `lock_and_expire` may lag behind the exact time;
-        // * one `POLL_PAUSE`, until the mount next looks at that clock.
-        let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
-        let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
+        let ticks = cache_ticks(tick)?;
         // The kernel rounds the time in a reply up to whole ticks, so half a tick less yields exactly `ticks`.
         let time = (tick * ticks).checked_sub(tick / 2)?;
         // The kernel really uses a name for this long, including the tick in which its time ends.
@@ -127,23 +142,23 @@ impl CachedNames {
 
     /// This thread has sent a new request, which proves that it has processed its last reply.
     pub fn note_request(&self, tid: u32) {
-        self.state.lock().grants.note_request(tid, now());
+        self.state.lock().grants.apply_last_reply(tid, now());
     }
 
     pub fn sending(self: &Arc<Self>, caller: Caller) -> Sending {
         Sending { names: self.clone(), caller }
     }
 
-    /// Called for every change, whichever client makes it, with the inodes and names that are about to change. Puts the
-    /// cached names among them in doubt. `None`: anything may change, so all names are in doubt.
-    pub fn doubt(&self, objects: Option<&[Object]>) {
+    /// Put the cached names among the `objects` in doubt, or all names with `None`. Must be called for every change,
+    /// whichever client makes it, with the inodes and names that are about to change.
+    pub fn put_in_doubt(&self, objects: Option<&[Object]>) {
         let mut grants = self.grants();
         let ids = grants_of_names(&grants, objects);
-        grants.doubt(&ids);
+        grants.put_in_doubt(&ids);
     }
 
-    /// Called after [`CachedNames::doubt`], with the same `objects`, if the change may be another client's. The kernel
-    /// does not see such a change, which has two consequences:
+    /// Prepare for a change that may be another client's, after [`CachedNames::put_in_doubt`] with the same `objects`.
+    /// The kernel does not see such a change, which has two consequences:
     ///
     /// * The change must wait for the cached names among the `objects`, in [`CachedNames::wait_for_touched`].
     /// * If an inode changes, the name that leads to it is put in doubt too. With a cached name the kernel sends no
@@ -151,25 +166,25 @@ impl CachedNames {
     ///
     /// Returns the parents of the names of the second kind. The kernel must be made to drop the attributes of these
     /// directories, so that it requests them before it uses one of the names.
-    pub fn note_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
+    pub fn prepare_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
         // This overwrites no pending grants: the proxy awaits `wait_for_touched` before it calls this method again.
         *awaited = grants_of_names(grants, objects);
-        // If anything may change, `doubt` has put all names in doubt already, and the policy has nothing to learn.
+        // If anything may change, all names are in doubt already, and the policy has nothing to learn.
         let Some(objects) = objects else { return Vec::new() };
         // The change must wait for the awaited names, so stop caching names in their directories.
         for id in awaited {
-            policy.note_contention(id.parent, Instant::now());
+            policy.mark_contended(id.parent, Instant::now());
         }
 
         let mut doubted = Vec::new();
         for object in objects {
             if let Object::Inode(ino) = object {
-                policy.note_change_by_other(*ino, Instant::now());
+                policy.mark_changed_by_other(*ino, Instant::now());
                 doubted.extend(grants.of_inode(*ino));
             }
         }
-        grants.doubt(&doubted);
+        grants.put_in_doubt(&doubted);
         doubted.iter().map(|id| Object::Inode(id.parent)).collect()
     }
 
@@ -183,7 +198,7 @@ impl CachedNames {
 
     /// Stop caching names in this directory for some time, and wait until its cached names have expired.
     pub async fn vacate(&self, directory: Ino) {
-        self.policy().note_contention(directory, Instant::now());
+        self.policy().mark_contended(directory, Instant::now());
         let ids = self.grants().in_directory(directory);
         self.wait_until_ended(ids).await;
     }
@@ -201,29 +216,30 @@ impl CachedNames {
     /// Wait until none of these grants `is_awaited` any more. Meanwhile, look for the progress of their threads.
     async fn wait_while(&self, mut ids: Vec<GrantId>, is_awaited: fn(&NameGrants, GrantId) -> bool) {
         let begun = Instant::now();
-        // For each request, the counters of its thread when this wait first looked. `None`: the thread was asleep then.
-        let mut first_seen = HashMap::new();
+        let mut first_looks = HashMap::new();
         while !ids.is_empty() {
-            // These threads have been sent their reply, which has woken them. So a thread that was asleep at the first
-            // look has already given its proof. Any other thread gives it by sleeping or running in user mode.
-            let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
-            for requester in unprocessed {
-                let Requester { thread, arrived } = requester;
-                let awake = first_seen.entry((thread.tid, arrived)).or_insert_with(|| Awake::of(thread.tid));
-                let has_given_proof = awake.as_ref().is_none_or(|awake| !awake.may_be_stalled());
-                // A thread that only computes may never give a proof. So from `LATE_TIME` after its request,
-                // `has_processed_reply` also accepts that the thread has had enough run time.
-                if has_given_proof || thread.has_processed_reply(LATE_TIME) {
-                    self.grants().note_processed(requester, now());
-                }
-            }
-
+            self.look_for_proofs(&ids, &mut first_looks);
             if begun.elapsed() >= SHORT_WAIT_TIME {
-                self.policy().note_wait(begun, Instant::now());
+                self.policy().count_wait(begun, Instant::now());
             }
             ids.retain(|id| is_awaited(&self.grants(), *id));
             if !ids.is_empty() {
                 sleep(POLL_PAUSE).await;
+            }
+        }
+    }
+
+    /// Apply the replies about these grants that their threads have processed. The key of `first_looks` is a request:
+    /// its thread, and when it arrived.
+    fn look_for_proofs(&self, ids: &[GrantId], first_looks: &mut HashMap<(u32, Instant), FirstLook>) {
+        let requesters = self.grants().awaiting_proof(|id| ids.contains(id));
+        for requester in requesters {
+            let Requester { thread, arrived } = requester;
+            let first_look = first_looks.entry((thread.tid, arrived)).or_insert_with(|| FirstLook::at(thread.tid));
+            // A thread that only computes may never give a proof. So from `LATE_TIME` after its request,
+            // `has_processed_reply` also accepts that the thread has had enough run time.
+            if first_look.has_proof() || thread.has_processed_reply(LATE_TIME) {
+                self.grants().apply_reply(requester, now());
             }
         }
     }
@@ -234,10 +250,10 @@ impl CachedNames {
     async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
-            let unprocessed = self.grants().unprocessed(|_| true);
-            for requester in unprocessed {
+            let requesters = self.grants().awaiting_proof(|_| true);
+            for requester in requesters {
                 if requester.thread.has_processed_reply(LATE_TIME) {
-                    self.grants().note_processed(requester, now());
+                    self.grants().apply_reply(requester, now());
                 }
             }
             let mut state = self.lock_and_expire();
@@ -255,6 +271,21 @@ impl CachedNames {
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
         state
     }
+}
+
+/// For how many ticks of its clock the kernel may cache a name.
+///
+/// A change waits for a name for [`STALLED_THREAD_TIME`] at most. Beyond the cache time, that wait must cover a margin.
+fn cache_ticks(tick: Duration) -> Option<u32> {
+    // The kernel still uses a name in the tick in which its time ends (`fuse_dentry_revalidate`).
+    let last_tick = tick;
+    // The coarse clock in `lock_and_expire` may lag behind the exact time.
+    let clock_lag = tick;
+    // The mount looks at that clock only after each pause.
+    let margin = last_tick + clock_lag + POLL_PAUSE;
+
+    let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(margin)?);
+    Some(longest.as_nanos().checked_div(tick.as_nanos())? as u32)
 }
 
 /// The grants of the names among these objects, or all grants if `objects` is `None`.

@@ -53,15 +53,21 @@ pub struct Requester {
 
 struct Grant {
     name: CachedName,
-    /// `None`: the reply may be unprocessed, so the cache time may not have begun.
-    expires: Option<Duration>,
+    expiry: Expiry,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expiry {
+    /// The reply may be unprocessed, so the cache time may not have begun.
+    Unknown,
+    At(Duration),
 }
 
 /// A reply that its thread may not have processed yet.
 struct Reply {
     requester: Requester,
-    /// Until the reply is sent, [`NameGrants::unprocessed`] does not offer its thread for a look into `/proc`. The
-    /// thread would be found asleep, waiting for the reply, and a sleep counts as proof that the reply is processed.
+    /// Until the reply is sent, its thread sleeps. That sleep must not count as proof that the reply is processed, so
+    /// [`NameGrants::awaiting_proof`] leaves the thread out.
     is_sent: bool,
     effect: Effect,
 }
@@ -126,7 +132,7 @@ impl NameGrants {
     /// `None`: the old grant has ended, has no expiry yet, or is for a name that does not exist.
     pub fn copy(&mut self, id: GrantId, to: &Location) -> Option<GrantId> {
         let grant = self.grants.get(&id)?;
-        let expires = grant.expires?;
+        let Expiry::At(expires) = grant.expiry else { return None };
         let copy = self.insert(CachedName { at: to.clone(), found: Some(grant.name.found?) });
         self.set_expiry(copy, expires);
         Some(copy)
@@ -144,29 +150,29 @@ impl NameGrants {
         self.doubted.remove(&id);
     }
 
-    pub fn doubt(&mut self, ids: &[GrantId]) {
+    pub fn put_in_doubt(&mut self, ids: &[GrantId]) {
         self.doubted.extend(ids);
     }
 
-    /// Record that the reply to a request was sent. `tid` and `arrived` identify the request.
-    pub fn note_sent(&mut self, tid: u32, arrived: Instant) {
+    /// Mark the reply to a request as sent. `tid` and `arrived` identify the request.
+    pub fn mark_sent(&mut self, tid: u32, arrived: Instant) {
         if let Some(reply) = self.replies.get_mut(&tid).filter(|reply| reply.requester.arrived == arrived) {
             reply.is_sent = true;
         }
     }
 
-    /// Record that the reply to this request was processed. Nothing happens if the thread has sent a later request
-    /// meanwhile, because [`NameGrants::note_request`] has then applied the reply's effect already.
-    pub fn note_processed(&mut self, requester: Requester, now: Duration) {
+    /// Apply the effect of the reply to this request, which its thread has processed. If the thread has sent a later
+    /// request meanwhile, the effect is applied already, and nothing happens.
+    pub fn apply_reply(&mut self, requester: Requester, now: Duration) {
         let Requester { thread, arrived } = requester;
         if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {
-            self.note_request(thread.tid, now);
+            self.apply_last_reply(thread.tid, now);
         }
     }
 
-    /// Record a new request of this thread. It proves that the thread has processed its last reply, even if
-    /// [`NameGrants::note_sent`] has not been called yet. So the effect of that reply is applied now.
-    pub fn note_request(&mut self, tid: u32, now: Duration) {
+    /// Apply the effect of the last reply to this thread. Must be called for each new request, which proves that the
+    /// thread has processed that reply, even if the reply is not marked as sent yet.
+    pub fn apply_last_reply(&mut self, tid: u32, now: Duration) {
         match self.replies.remove(&tid).map(|reply| reply.effect) {
             Some(Effect::Caches(id)) => self.set_expiry(id, now + self.lifetime),
             Some(Effect::Ends(ids)) => {
@@ -193,19 +199,19 @@ impl NameGrants {
         if let Some(ino) = name.found {
             self.by_inode.insert((ino, id));
         }
-        self.grants.insert(id, Grant { name, expires: None });
+        self.grants.insert(id, Grant { name, expiry: Expiry::Unknown });
         id
     }
 
     /// Record the reply that this thread is about to get. That overwrites no earlier reply to the thread, because
-    /// [`NameGrants::note_request`] has removed the earlier one when the present request arrived.
+    /// [`NameGrants::apply_last_reply`] has removed the earlier one when the present request arrived.
     fn expect_reply(&mut self, requester: Requester, effect: Effect) {
         self.replies.insert(requester.thread.tid, Reply { requester, is_sent: false, effect });
     }
 
     fn set_expiry(&mut self, id: GrantId, expires: Duration) {
         if let Some(grant) = self.grants.get_mut(&id) {
-            grant.expires = Some(expires);
+            grant.expiry = Expiry::At(expires);
             self.by_expiry.insert((expires, id));
         }
     }
@@ -220,7 +226,7 @@ impl NameGrants {
 
     /// Whether the grant's reply may be unprocessed, so that its cache time has not begun.
     pub fn is_unprocessed(&self, id: GrantId) -> bool {
-        self.grants.get(&id).is_some_and(|grant| grant.expires.is_none())
+        self.grants.get(&id).is_some_and(|grant| grant.expiry == Expiry::Unknown)
     }
 
     /// Whether nothing is left to track: no grant, and no reply that may be unprocessed.
@@ -258,7 +264,7 @@ impl NameGrants {
 
     /// The threads whose reply was sent, but may be unprocessed. A reply counts only if it begins or ends a grant for
     /// which `is_wanted` returns true.
-    pub fn unprocessed(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
+    pub fn awaiting_proof(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
         let is_about_wanted = |reply: &&Reply| match &reply.effect {
             Effect::Caches(id) => is_wanted(id),
             Effect::Ends(ids) => ids.iter().any(&is_wanted),

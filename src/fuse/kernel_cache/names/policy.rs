@@ -50,8 +50,12 @@ impl Policy {
 
         let is_quiet = |ino| self.changed_by_others.get_at(&ino, now).is_none();
         let are_both_quiet = is_quiet(at.parent) && found.is_none_or(is_quiet);
-        let is_paused = self.paused_until.is_some_and(|until| now < until);
-        are_both_quiet && !is_paused && !self.is_contended(at.parent, now)
+        let is_suspended = self.is_paused(now) || self.is_contended(at.parent, now);
+        are_both_quiet && !is_suspended
+    }
+
+    fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
     }
 
     /// Whether a change in this directory has had to wait for a name within [`CONTENDED_TIME`].
@@ -59,17 +63,18 @@ impl Policy {
         self.contended.get_at(&directory, now).is_some()
     }
 
-    pub fn note_change_by_other(&mut self, ino: Ino, now: Instant) {
+    pub fn mark_changed_by_other(&mut self, ino: Ino, now: Instant) {
         self.changed_by_others.insert(ino, (), now + QUIET_TIME);
     }
 
-    pub fn note_contention(&mut self, directory: Ino, now: Instant) {
+    /// Cache no name in this directory for [`CONTENDED_TIME`].
+    pub fn mark_contended(&mut self, directory: Ino, now: Instant) {
         self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
     /// Record that a change, or a request of the kernel, has been waiting for a name from `begun` until `now`. A second
     /// wait within [`PAUSE_TIME`] after the first pauses all caching. Waits that overlap count as one.
-    pub fn note_wait(&mut self, begun: Instant, now: Instant) {
+    pub fn count_wait(&mut self, begun: Instant, now: Instant) {
         let is_second_wait = self.last_wait_end.is_some_and(|last_end| {
             let overlaps_last = begun <= last_end;
             !overlaps_last && begun < last_end + PAUSE_TIME
@@ -96,14 +101,14 @@ mod tests {
         let lookups = |policy: &mut Policy, times: [u64; 3]| times.map(|ms| policy.note_lookup(&name, time(ms)));
         let policy = &mut Policy::default();
         assert_eq!(lookups(policy, [0, 1000, 1999]), [false, false, true]);
-        policy.note_change_by_other(Ino(3), time(2000));
+        policy.mark_changed_by_other(Ino(3), time(2000));
         assert_eq!(lookups(policy, [2001, 2999, 3000]), [false, false, true]);
-        policy.note_wait(time(3000), time(3040));
-        policy.note_wait(time(3020), time(3060));
+        policy.count_wait(time(3000), time(3040));
+        policy.count_wait(time(3020), time(3060));
         assert!(policy.note_lookup(&name, time(3100)), "waits that overlap count as one");
-        policy.note_wait(time(3960), time(4000));
+        policy.count_wait(time(3960), time(4000));
         assert_eq!(lookups(policy, [8500, 8999, 9000]), [false, false, true]);
-        policy.note_contention(Ino(2), time(10_000));
+        policy.mark_contended(Ino(2), time(10_000));
         assert_eq!(lookups(policy, [69_500, 69_999, 70_000]), [false, false, true]);
     }
 }

@@ -157,7 +157,7 @@ impl World {
 
     fn change_name(&mut self, to: Place, is_reported: bool) {
         for parent in [self.place, to].into_iter().flatten().filter(|_| is_reported) {
-            self.grants.doubt(&self.grants.of_name(Ino(parent as u64), &location(parent).name));
+            self.grants.put_in_doubt(&self.grants.of_name(Ino(parent as u64), &location(parent).name));
             self.parents[parent].has_cached_attributes = false;
         }
         self.place = to;
@@ -171,7 +171,7 @@ impl World {
         self.owner += 1;
         if self.has_lease && self.has(Rule::DoubtWithInode) {
             for id in self.grants.of_inode(INODE) {
-                self.grants.doubt(&[id]);
+                self.grants.put_in_doubt(&[id]);
                 self.parents[id.parent.0 as usize].has_cached_attributes = false;
             }
         }
@@ -181,7 +181,7 @@ impl World {
     fn end_or_begin_lease(&mut self) {
         self.has_lease = !self.has_lease;
         if self.has_lease {
-            self.grants.doubt(&self.grants.all());
+            self.grants.put_in_doubt(&self.grants.all());
         }
         for parent in &mut self.parents {
             parent.has_cached_attributes = false;
@@ -230,7 +230,7 @@ impl World {
         if has_cached_attributes {
             return Step::UseName;
         }
-        self.grants.note_request(thread as u32, self.now);
+        self.grants.apply_last_reply(thread as u32, self.now);
         self.threads[thread].awaited = self.outdated_in(parent);
         Step::ReplyWithParent
     }
@@ -270,7 +270,7 @@ impl World {
         let knows_source = from.is_none_or(|from| self.found_in(from).is_some());
         if is_free && knows_source && matches!(self.threads[thread].step, Step::Begin) {
             self.is_locked = true;
-            self.grants.note_request(thread as u32, self.now);
+            self.grants.apply_last_reply(thread as u32, self.now);
             self.change_name(to, true);
             self.threads[thread] = Thread { step: Step::FollowChange { from, to }, ..Thread::default() };
         }
@@ -310,7 +310,7 @@ impl World {
     }
 
     fn look_up(&mut self, thread: usize) -> bool {
-        self.grants.note_request(thread as u32, self.now);
+        self.grants.apply_last_reply(thread as u32, self.now);
         let parent = self.threads[thread].parent;
         let is_found = self.place == Some(parent);
         self.threads[thread].owner = self.owner;
@@ -333,7 +333,7 @@ impl World {
             return false;
         }
         if !self.has(Rule::CountFromProof) {
-            self.grants.note_request(thread as u32, self.now);
+            self.grants.apply_last_reply(thread as u32, self.now);
         }
         self.threads[thread].mode = self.parents[parent].mode;
         true
@@ -357,7 +357,7 @@ impl World {
         }
         self.grants.end_with_reply(ids, requester(thread));
         if !self.has(Rule::EndOnlyWithProof) {
-            self.grants.note_request(thread as u32, self.now);
+            self.grants.apply_last_reply(thread as u32, self.now);
         }
         Step::ProcessChange { from, to }
     }

@@ -54,10 +54,11 @@ fn fingerprint(world: &World) -> u64 {
     (world.cluster, copy, is_cached, page, held_page, acl, write_reply, unconditional_reply).hash(&mut hasher);
     (resize, replies.resizing.until > Some(*now), replies.unconditional.until > Some(*now)).hash(&mut hasher);
     (newest.change, accepted.permissions, accepted.size, has_new_permissions).hash(&mut hasher);
-    (size.lower_bound, size.upper_bound, pages.version, caching.is_settled, caching.granted.is_some())
+    (size.lower_bound, size.upper_bound, pages.oldest_version, caching.is_settled, caching.granted_until.is_some())
         .hash(&mut hasher);
-    (caching.steadiness, caching.is_created, world.inode.may_have_acl(), world.inode.uses_pages()).hash(&mut hasher);
-    for sent in [caching.sent, caching.steady_sent] {
+    (caching.steadiness, caching.kernel_has_inode, world.inode.may_have_acl(), world.inode.uses_pages())
+        .hash(&mut hasher);
+    for sent in [caching.settle_wait_began, caching.steady_wait_began] {
         sent.map(|sent| *now >= sent + SETTLE_TIME).hash(&mut hasher);
     }
     (replies.protected.until > Some(*now + PROCESS_TIME)).hash(&mut hasher);

@@ -429,7 +429,7 @@ impl World {
 
     fn send_reply(&mut self, thread: usize, value: u8) {
         if !self.has(Rule::SettleOnlyUndisturbed) {
-            self.inode.caching.sent.get_or_insert(self.inode.now);
+            self.inode.caching.settle_wait_began.get_or_insert(self.inode.now);
         }
         let drops_acls = !self.kernel.threads[thread].is_lookup;
         let replied = attributes(self.setting.call, value);
@@ -442,7 +442,7 @@ impl World {
         let is_leased = self.cluster.has_lease && !self.cluster.is_announced && value == self.cluster.value;
         let may_cache = is_leased && (is_settled || is_steady || !self.has(Rule::GrantOnlyIfSettled));
         if may_cache {
-            self.inode.note_grant(self.inode.now);
+            self.inode.record_grant(self.inode.now);
         }
         self.kernel.threads[thread].stage = Stage::Replied { value, may_cache };
         self.arrivals[thread] = None;
