@@ -68,6 +68,12 @@ impl Writers {
         self.includes_all || self.sids.contains(&sid)
     }
 
+    /// A service in another cgroup than all writers has nothing to do with them.
+    fn are_unrelated_to(&self, program: &Program) -> bool {
+        let may_share_cgroup = self.includes_all || self.cgroups.contains(&program.cgroup);
+        program.is_service && !may_share_cgroup
+    }
+
     fn is_empty(&self) -> bool {
         self.sids.is_empty() && !self.includes_all
     }
@@ -85,6 +91,11 @@ impl Writers {
 impl Loss {
     pub fn new(at: Ticks, writers: Writers, inodes: Option<BTreeSet<Ino>>) -> Loss {
         Loss { at, writers, inodes, have_writers_ended: false }
+    }
+
+    /// Whether both stand for the same loss, as two copies of it do.
+    pub fn is_same_as(&self, other: &Loss) -> bool {
+        self.at == other.at && self.writers == other.writers
     }
 
     /// Whether this program may have lost changes of its own: it is one of the writers, and existed at the loss.
@@ -108,12 +119,12 @@ impl Loss {
             return true;
         }
 
-        // A service in another cgroup than all writers has nothing to do with them.
-        let Writers { cgroups, includes_all, .. } = &self.writers;
-        let is_unrelated = program.is_service && !includes_all && !cgroups.contains(&program.cgroup);
+        if self.writers.are_unrelated_to(program) {
+            return false;
+        }
         // The sync of any directory may be meant for the lost changes. So may any sync, if their inodes are unknown.
-        let may_cover_lost_changes = is_directory || self.inodes.is_none();
-        !is_unrelated && may_cover_lost_changes
+        let are_inodes_unknown = self.inodes.is_none();
+        is_directory || are_inodes_unknown
     }
 }
 
@@ -134,14 +145,14 @@ impl LossRecord {
 
     /// Add the losses from the text of an earlier mount's marker. Returns the writers with changes in that mount's
     /// queue.
-    pub fn inherit(&mut self, marker: &str) -> Writers {
+    pub fn import_losses(&mut self, marker: &str) -> Writers {
         // If the marker is damaged, any program may have had changes.
         let damaged = LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
         let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or(damaged);
 
         // After a lazy unmount, the earlier mount may still run. Its marker is then read again and again, so skip the
         // losses that this record already has.
-        losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
+        losses.retain(|new| !self.losses.iter().any(|old| old.is_same_as(new)));
         for loss in losses {
             self.add(loss);
         }
@@ -150,7 +161,7 @@ impl LossRecord {
 
     /// An earlier mount has ended, and `writers` still had changes in its queue. If there are any such writers, that
     /// mount was killed, so record a loss.
-    pub fn add_kill(&mut self, writers: Writers) {
+    pub fn add_loss_if_killed(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \

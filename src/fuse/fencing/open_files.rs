@@ -27,13 +27,7 @@ const MAPPERS_MAX: usize = 64;
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
 struct OpenFile {
-    /// Who has opened the file. `None`: the opener cannot be identified.
-    ///
-    /// A request names only the thread, which may end before the file is closed. So for a writable handle, the mount
-    /// looks up the thread's process in `/proc`, and stores the id of the process. No data can be written through a
-    /// read-only handle, so for such a handle the mount saves that lookup, and stores the id of the thread. The two ids
-    /// are equal only for the main thread.
-    opener: Option<u32>,
+    opener: Opener,
     opened: Opening,
     /// The file is open for reading and writing, as a writable shared mapping needs.
     allows_stores: bool,
@@ -48,6 +42,34 @@ struct OpenFile {
     has_failed_write_back: bool,
 }
 
+/// Who has opened a file. A request names only the thread, which may end before the file is closed.
+#[derive(Clone, Copy)]
+enum Opener {
+    /// For a writable handle: the thread's process, which the mount has looked up in `/proc`.
+    Process(u32),
+    /// For a read-only handle: no data can be written through it, so the mount saves the lookup. The id equals that of
+    /// the process only for the main thread.
+    Thread(u32),
+    /// The lookup has failed, so this may be any process.
+    Unidentified,
+}
+
+impl Opener {
+    fn id(self) -> Option<u32> {
+        match self {
+            Opener::Process(id) | Opener::Thread(id) => Some(id),
+            Opener::Unidentified => None,
+        }
+    }
+
+    fn may_be_one_of(self, holder: &LocalHolder) -> bool {
+        match self {
+            Opener::Process(id) | Opener::Thread(id) => holder.pids().any(|pid| pid == id),
+            Opener::Unidentified => true,
+        }
+    }
+}
+
 /// When a file was opened.
 #[derive(Clone, Copy)]
 pub struct Opening {
@@ -60,9 +82,12 @@ impl OpenFile {
     /// Whether this handle may belong to the holder of a lock: one of the holder's processes may have opened it, in the
     /// session of the lock or in an earlier one. A handle from a later session was opened after the lock was lost.
     fn belongs_to(&self, holder: &LocalHolder) -> bool {
-        // An opener that cannot be identified may be any process, and so may be one of the holder's.
-        let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
-        self.opened.session <= holder.requester.session && is_of_holder
+        self.opened.session <= holder.requester.session && self.opener.may_be_one_of(holder)
+    }
+
+    /// Whether a process can write through a mapping of this handle, and there is room to record it.
+    fn takes_mappers(&self) -> bool {
+        self.allows_stores && self.mappers.len() < MAPPERS_MAX
     }
 }
 
@@ -77,9 +102,12 @@ impl OpenFiles {
     /// Record a new handle, which the thread `tid` has opened with these `open(2)` flags.
     pub fn opened(&self, ino: Ino, handle: u64, tid: u32, flags: i32, session: SessionId) {
         let allows_stores = flags & libc::O_ACCMODE == libc::O_RDWR;
-        let is_read_only = flags & libc::O_ACCMODE == libc::O_RDONLY;
+        let opener = match flags & libc::O_ACCMODE {
+            libc::O_RDONLY => Opener::Thread(tid),
+            _ => proc::process_of(tid).map_or(Opener::Unidentified, Opener::Process),
+        };
         let file = OpenFile {
-            opener: if is_read_only { Some(tid) } else { proc::process_of(tid) },
+            opener,
             opened: Opening { session, at: Ticks::now() },
             allows_stores,
             mappers: HashMap::new(),
@@ -103,7 +131,7 @@ impl OpenFiles {
     }
 
     pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
-        self.0.lock().get(&(ino, handle))?.opener
+        self.0.lock().get(&(ino, handle))?.opener.id()
     }
 
     pub fn opening(&self, ino: Ino, handle: u64) -> Option<Opening> {
@@ -115,9 +143,9 @@ impl OpenFiles {
     pub fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
-            if file.allows_stores && file.mappers.len() < MAPPERS_MAX {
+            if file.takes_mappers() {
                 // The id of the opener's process is also the id of its main thread.
-                let opener = file.opener.map(|tid| Mapper { handle, tid });
+                let opener = file.opener.id().map(|tid| Mapper { handle, tid });
                 let other_reader = reader.filter(|reader| reader.handle == handle && Some(*reader) != opener);
                 let mappers = other_reader.into_iter().chain(opener);
                 unknown.extend(mappers.filter(|mapper| !file.mappers.contains_key(&mapper.tid)));

@@ -27,8 +27,8 @@ impl Losses {
     pub(super) fn known_program(&self, thread: u32) -> Option<KnownProgram> {
         let sid = proc::sid_of(thread);
         let programs = self.programs.lock();
-        let of_sid = programs.get(&CallerKey { sid, thread: None });
-        let of_thread = programs.get(&CallerKey { sid, thread: Some(thread) });
+        let of_sid = programs.get(&CallerKey::AllThreads { sid });
+        let of_thread = programs.get(&CallerKey::OneThread { sid, thread });
         [of_sid, of_thread].into_iter().flatten().max_by_key(|known| known.read_at).cloned()
     }
 
@@ -42,16 +42,20 @@ impl Losses {
 
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
-        // A thread's program is found through the *leader* of its SID, the process that has called `setsid`. So while
-        // the leader runs, the result holds for all threads with the SID. Once the leader has ended, the program is
-        // found through the thread's own ancestors, so the result holds only for this thread.
-        let key = match program.sid_with_leader() {
-            Some(sid) => CallerKey { sid, thread: None },
-            None => CallerKey { sid: proc::sid_of(thread), thread: Some(thread) },
-        };
+        let key = key_for(&program, thread);
         let program = Arc::new(program);
         let now = Instant::now();
         self.programs.lock().insert(key, KnownProgram { program: program.clone(), read_at: now }, now + KEPT_TIME);
         program
+    }
+}
+
+/// The callers that share the program that was read for this thread.
+fn key_for(program: &Program, thread: u32) -> CallerKey {
+    match program.sid_with_leader() {
+        // The program was found through the *leader* of the SID, the process that has called `setsid`.
+        Some(sid) => CallerKey::AllThreads { sid },
+        // The leader has ended, so the program was found through the thread's own ancestors.
+        None => CallerKey::OneThread { sid: proc::sid_of(thread), thread },
     }
 }

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often [`Losses::await_earlier`] checks whether an earlier mount has sent its queue.
+/// How often [`Losses::wait_for_earlier_mounts`] checks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
 impl Losses {
@@ -62,14 +62,13 @@ impl Losses {
             // the text is then its final one.
             let is_running = marker.is_locked();
             let mut record = self.record.lock();
-            // `inherit` copies the marker's losses to the record, and returns the marker's present writers.
-            let writers = marker.read().map(|text| record.inherit(&text)).unwrap_or_default();
+            let writers = marker.read().map(|text| record.import_losses(&text)).unwrap_or_default();
             if is_running {
                 still_queued.push(writers);
             } else {
                 // That mount has ended, so whatever it still had in its queue is lost. This mount's marker must have
                 // the loss before the old marker is removed.
-                record.add_kill(writers);
+                record.add_loss_if_killed(writers);
                 self.marker.write(&*record);
                 marker.remove();
             }
@@ -80,7 +79,7 @@ impl Losses {
 
     /// Wait until no earlier mount has changes of this thread's program in its queue. A sync on this mount waits here,
     /// because it must not report success while those changes can still be lost.
-    pub(super) async fn await_earlier(&self, thread: u32) {
+    pub(super) async fn wait_for_earlier_mounts(&self, thread: u32) {
         if self.earlier.lock().is_empty() {
             return;
         }

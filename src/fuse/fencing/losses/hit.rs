@@ -23,7 +23,7 @@ impl Losses {
         for loss in losses {
             let writers = running_writers(&loss);
             if writers.is_empty() {
-                self.note_writers_ended(&loss);
+                self.mark_writers_ended(&loss);
             }
             hit.extend(writers);
         }
@@ -31,9 +31,9 @@ impl Losses {
     }
 
     /// Mark a loss in the record, so that its writers are not searched for again. `loss` is a copy of that loss.
-    fn note_writers_ended(&self, loss: &Loss) {
+    fn mark_writers_ended(&self, loss: &Loss) {
         for known in &mut self.record.lock().losses {
-            if known.at == loss.at && known.writers == loss.writers {
+            if known.is_same_as(loss) {
                 known.have_writers_ended = true;
             }
         }

@@ -8,7 +8,7 @@
 //! *record* has the present writers, and each loss with the writers of that moment. Every update of the record is
 //! copied to a local file, the *marker*, so that the next mount at this path knows the writers if this one is killed.
 
-use super::records::{Losses, QueuedWriter, QueuedWriters};
+use super::records::{Losses, QueuedWriter, QueuedWriters, WriterKey};
 use crate::callers::process::Ticks;
 use crate::fencing::loss_record::{Loss, Writers};
 use futures_util::future::BoxFuture;
@@ -22,14 +22,14 @@ impl Programs for Losses {
         // memory, the writer gets the default program, which means "unidentified".
         let program = self.known_program(thread).map(|known| known.program).unwrap_or_default();
         // A program has several SIDs if it has started helpers, as through `sudo`. The first SID is the caller's own.
-        let sid = program.sids().next();
+        let key = program.sids().next().map_or(WriterKey::Unidentified, WriterKey::Sid);
         let mut queued = self.queued.lock();
         queued.changes += 1;
         let last_change = queued.changes;
-        if let Some(writer) = queued.writers.get_mut(&sid) {
+        if let Some(writer) = queued.writers.get_mut(&key) {
             writer.last_change = last_change;
         } else {
-            queued.writers.insert(sid, QueuedWriter { program, last_change });
+            queued.writers.insert(key, QueuedWriter { program, last_change });
             self.store_writers(&queued);
         }
     }
@@ -74,7 +74,7 @@ impl Programs for Losses {
 
     /// Whether the thread's program may have had changes in a queue that was lost. All its changes and syncs then fail.
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool> {
-        Box::pin(self.refuses(thread, Loss::may_have_hit))
+        Box::pin(self.refuse_if(thread, Loss::may_have_hit))
     }
 }
 

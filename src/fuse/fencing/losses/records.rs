@@ -19,12 +19,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The key under which a program is remembered: either all threads with one SID, or a single thread.
+/// The callers for which a program is remembered.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct CallerKey {
-    pub(super) sid: u32,
-    /// `None`: the program is the same for all threads with that SID.
-    pub(super) thread: Option<u32>,
+pub(super) enum CallerKey {
+    AllThreads { sid: u32 },
+    OneThread { sid: u32, thread: u32 },
 }
 
 /// A caller's program, and when it was read from `/proc`.
@@ -57,8 +56,14 @@ pub struct Losses {
 pub(super) struct QueuedWriters {
     /// How many changes were ever queued.
     pub(super) changes: usize,
-    /// By the caller's SID. `None`: the caller cannot be identified.
-    pub(super) writers: HashMap<Option<u32>, QueuedWriter>,
+    pub(super) writers: HashMap<WriterKey, QueuedWriter>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+pub(super) enum WriterKey {
+    /// The SID of the caller that has queued a change.
+    Sid(u32),
+    Unidentified,
 }
 
 pub(super) struct QueuedWriter {

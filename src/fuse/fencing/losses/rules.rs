@@ -21,28 +21,34 @@ impl Losses {
     /// This first waits until the earlier mounts have sent or lost the changes of the thread's own program. That wait
     /// has no time limit of its own: the deadline of the FUSE request ends it.
     pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
-        self.await_earlier(thread).await;
-        self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
+        self.wait_for_earlier_mounts(thread).await;
+        self.refuse_if(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
     /// Whether a change or sync must fail because the thread is a worker of the kernel, as for a loop device, and uses
     /// a file that was opened before changes of the inode were lost. Such a worker belongs to no program, so it is
     /// judged by its open file. `opened` returns when the file was opened.
     pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
-        let is_older = |loss: &Loss| loss.has_lost_changes_of(ino) && opened().is_some_and(|opened| opened <= loss.at);
-        let has_older_handle = self.record.lock().losses.iter().any(is_older);
-        has_older_handle && self.program_of(thread).await.is_kernel_worker()
+        let was_open_at = |loss: &Loss| opened().is_some_and(|opened| opened <= loss.at);
+        let concerns_file = |loss: &Loss| loss.has_lost_changes_of(ino) && was_open_at(loss);
+        let has_file_lost_changes = self.record.lock().losses.iter().any(concerns_file);
+        has_file_lost_changes && self.program_of(thread).await.is_kernel_worker()
     }
 
-    /// Whether any loss `concerns` the program of this thread. If so, the refusal is recorded and logged.
-    pub(super) async fn refuses(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
+    /// Refuse this thread if any loss `concerns` its program. Returns whether it is refused.
+    pub(super) async fn refuse_if(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
         let program = self.program_of(thread).await;
         // An earlier mount may have ended or lost changes since the last check.
         self.import_earlier_markers();
         let is_concerned = self.record.lock().losses.iter().any(|loss| concerns(loss, &program));
-        if !is_concerned {
-            return false;
+        if is_concerned {
+            self.report_refusal(thread, &program);
         }
+        is_concerned
+    }
+
+    /// Log the refusal, and record the program's first process as refused, if that process is known.
+    fn report_refusal(&self, thread: u32, program: &Program) {
         let why = match program.first_process() {
             Some(first) => {
                 self.refused.note(first.pid, Harm::LostChanges);
@@ -53,6 +59,5 @@ impl Losses {
             }
         };
         self.warnings.warn("refused", format!("process {thread} gets EIO, because {why}"));
-        true
     }
 }
