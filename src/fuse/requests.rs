@@ -42,7 +42,7 @@ use fuser::{
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
-use keelfs_fs::{AttributeChanges, CAPABILITIES, LockMode, LockOwner, LockRange, NewNode};
+use keelfs_fs::{AttributeChanges, CAPABILITIES, FileKind, LockMode, LockOwner, LockRange, NewNode};
 use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
@@ -97,10 +97,9 @@ impl Adapter {
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            let is_directory = to_create == Ok(NewNode::Directory);
-            return self.run_replayed(request, reply, move |replayed| async move {
-                replayed.make(parent, &name, is_directory).await
-            });
+            let kind = if to_create == Ok(NewNode::Directory) { FileKind::Directory } else { FileKind::File };
+            return self
+                .run_replayed(request, reply, move |replayed| async move { replayed.make(parent, &name, kind).await });
         }
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let parent = call.ino_to_change(parent).await?;
@@ -321,8 +320,7 @@ impl Filesystem for Adapter {
             // No lock ends, so reply without a task. `self.polling` must hear of the request nevertheless: it counts a
             // thread's consecutive requests, to decide whether to poll `/dev/fuse` for the next one, or to sleep.
             reply.ok();
-            let is_answered = true;
-            return self.polling.after_request(request.pid(), is_answered);
+            return self.polling.count_and_poll(request.pid());
         }
         let released = self.mounted.release(self.mounted.ino(inode), owners);
         self.run(request, NO_DATA, reply, move |call| async move { call.await_release(released).await });
@@ -374,8 +372,7 @@ impl Filesystem for Adapter {
 
         reply.ok();
         // As in `flush`. But the kernel sends `release` by itself, so the request belongs to no thread.
-        let is_answered = true;
-        self.polling.after_request(UNKNOWN_THREAD, is_answered);
+        self.polling.count_and_poll(UNKNOWN_THREAD);
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {

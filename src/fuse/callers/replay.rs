@@ -32,18 +32,25 @@ const NO_PROCESS: u32 = 0;
 #[derive(Clone)]
 pub struct ShownName {
     pub at: Location,
-    /// `None`: the name is shown as missing.
-    pub ino: Option<Ino>,
+    pub shown: Shown,
 }
 
-/// What a lookup of the replay process finds at a name.
+/// What a lookup of the replay process finds at a shown name.
+#[derive(Clone, Copy)]
 pub enum Shown {
-    /// The name is not among the shown names, so the process finds what any other process would find.
-    Present,
-    /// The name is shown as missing.
     Missing,
-    /// The name is shown with this inode or placeholder.
+    /// An inode of the tree, or a placeholder.
     Inode(Ino),
+}
+
+/// How far the replay has come.
+#[derive(Clone, Copy, Default)]
+pub enum ReplayProgress {
+    /// The mount is not following the events, so there is nothing to wait for.
+    #[default]
+    NotFollowing,
+    /// The events of this log entry and of all earlier ones are raised.
+    Through(LogIndex),
 }
 
 #[derive(Default)]
@@ -58,15 +65,18 @@ pub struct ReplayState {
     /// `setattr` even after a newer reply, which could bring an old size back. So the mount holds back replies with a
     /// larger size for this inode, and lets them go when the system call has returned.
     setattr_inode: Mutex<Option<Ino>>,
-    /// The last log entry whose events were raised. `None`: the mount is not following the events.
-    replayed: watch::Sender<Option<LogIndex>>,
+    progress: watch::Sender<ReplayProgress>,
 }
 
 impl ReplayState {
-    /// Set the id of the replay process. Clear the id before the process is reaped, because another process may then
-    /// get the same id.
-    pub fn set_process(&self, pid: Option<u32>) {
-        self.pid.store(pid.unwrap_or(NO_PROCESS), SeqCst);
+    /// Recognize the requests of the process with this id as those of the replay process.
+    pub fn register_process(&self, pid: u32) {
+        self.pid.store(pid, SeqCst);
+    }
+
+    /// Call this before the process is reaped, because another process may then get the same id.
+    pub fn unregister_process(&self) {
+        self.pid.store(NO_PROCESS, SeqCst);
     }
 
     /// Whether this thread is the replay process. The id of an unknown thread equals [`NO_PROCESS`], and must not
@@ -80,15 +90,14 @@ impl ReplayState {
         *self.names.lock() = names;
     }
 
-    pub fn shown(&self, parent: Ino, name: &Name) -> Shown {
+    /// What the process is shown at this name, if the name is among the shown names.
+    pub fn shown(&self, parent: Ino, name: &Name) -> Option<Shown> {
         let names = self.names.lock();
-        match names.iter().find(|shown| shown.at.parent == parent && shown.at.name == *name) {
-            Some(shown) => shown.ino.map_or(Shown::Missing, Shown::Inode),
-            None => Shown::Present,
-        }
+        let found = names.iter().find(|candidate| candidate.at.parent == parent && candidate.at.name == *name)?;
+        Some(found.shown)
     }
 
-    pub fn note_setattr(&self, ino: Ino) {
+    pub fn set_setattr_inode(&self, ino: Ino) {
         *self.setattr_inode.lock() = Some(ino);
     }
 
@@ -96,24 +105,27 @@ impl ReplayState {
         self.setattr_inode.lock().take()
     }
 
-    /// Record that all events up to the entry `through` are raised. `None`: the mount is not following the events.
-    pub fn note_replayed(&self, through: Option<LogIndex>) {
-        self.replayed.send_replace(through);
+    /// Wake the requests that wait in [`ReplayState::replayed`] for this progress.
+    pub fn publish_progress(&self, progress: ReplayProgress) {
+        self.progress.send_replace(progress);
     }
 
     /// Wait until the events of this entry are raised, for [`CATCH_UP_TIME`] at most. Returns at once if the mount is
     /// not following the events.
     pub async fn replayed(&self, index: LogIndex) {
-        let mut replayed = self.replayed.subscribe();
-        let caught_up = replayed.wait_for(|last| last.is_none_or(|last| last >= index));
+        let mut progress = self.progress.subscribe();
+        let caught_up = progress.wait_for(|progress| match *progress {
+            ReplayProgress::NotFollowing => true,
+            ReplayProgress::Through(last) => last >= index,
+        });
         let _ = tokio::time::timeout(CATCH_UP_TIME, caught_up).await;
     }
 
-    /// The inode number of a new placeholder. The number also encodes the kind: each placeholder uses up two numbers,
-    /// of which a file gets the even one, and a directory the odd one.
-    pub fn placeholder(&self, is_directory: bool) -> Ino {
+    /// The inode number of a new placeholder. Each placeholder uses up two numbers, so that its number can encode its
+    /// kind: a directory gets the odd one. Any other `kind` gets the even one, which stands for a regular file.
+    pub fn new_placeholder(&self, kind: FileKind) -> Ino {
         let even = FIRST_PLACEHOLDER + self.used_numbers.fetch_add(2, SeqCst);
-        Ino(even + u64::from(is_directory))
+        Ino(if kind == FileKind::Directory { even + 1 } else { even })
     }
 }
 

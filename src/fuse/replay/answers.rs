@@ -48,17 +48,17 @@ impl Replayed {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
         match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
-            Shown::Inode(ino) => self.entry(ino).await.map(Some),
-            Shown::Missing => Err(Errno::ENOENT),
+            Some(Shown::Inode(ino)) => self.entry(ino).await.map(Some),
+            Some(Shown::Missing) => Err(Errno::ENOENT),
             // The name is none of the shown names, so it is looked up in the present tree, as for any other process.
-            Shown::Present => self.call.lookup(parent, name).await,
+            None => self.call.lookup(parent, name).await,
         }
     }
 
     /// `mknod` and `mkdir`: the new name gets a placeholder.
-    pub async fn make(self, parent: Ino, name: &OsStr, is_directory: bool) -> Result<Entry, Errno> {
+    pub async fn make(self, parent: Ino, name: &OsStr, kind: FileKind) -> Result<Entry, Errno> {
         self.permit_name_change(parent, name)?;
-        self.entry(self.call.mounted.replay.placeholder(is_directory)).await
+        self.entry(self.call.mounted.replay.new_placeholder(kind)).await
     }
 
     /// Let the process create, remove or rename a name, but only one of the shown names. A success changes nothing in
@@ -66,10 +66,8 @@ impl Replayed {
     /// name, the mount has chosen an inode for which that is harmless. Any other name leads to its present inode, which
     /// programs may be using.
     pub fn permit_name_change(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
-        match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
-            Shown::Inode(_) | Shown::Missing => Ok(()),
-            Shown::Present => Err(Errno::ESTALE),
-        }
+        let is_shown = self.call.mounted.replay.shown(parent, &translate::name(name)?).is_some();
+        if is_shown { Ok(()) } else { Err(Errno::ESTALE) }
     }
 
     pub fn rename(&self, parent: INodeNo, name: &OsStr, new_parent: INodeNo, new_name: &OsStr) -> Result<(), Errno> {
@@ -79,7 +77,7 @@ impl Replayed {
 
         // After this reply, the kernel moves the inode in its cache. The mount records under which parent the kernel
         // has each directory, so update that record. For a file, there is none.
-        if let Shown::Inode(moved) = mounted.replay.shown(mounted.ino(parent), &translate::name(name)?) {
+        if let Some(Shown::Inode(moved)) = mounted.replay.shown(mounted.ino(parent), &translate::name(name)?) {
             mounted.kernel.directory_nodes().note_rename(moved, parent, new_parent);
         }
         Ok(())
@@ -99,7 +97,7 @@ impl Replayed {
         // The reply to `setattr` is *unconditional*: the kernel accepts it even after a newer reply. If the file grew
         // meanwhile, this reply would bring the old size back. So replies with a larger size wait until the system call
         // of the replay process has returned, for `LATE_TIME` at most.
-        self.call.mounted.replay.note_setattr(ino);
+        self.call.mounted.replay.set_setattr_inode(ino);
         let replied = self.call.before_unconditional_reply(found, LATE_TIME).await;
         Ok(with_a_link(replied))
     }

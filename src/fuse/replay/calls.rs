@@ -100,17 +100,27 @@ fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     }
 }
 
-/// Make the probe, and then execute the call in the mount with this `root`.
-fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
-    let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
-    match reach(PROBE.as_bytes(), ONLY_PATH) {
-        Err(error) if error.raw_os_error() == PROBE_ERROR => {}
+/// Open a path that may not leave the mount with this `root`.
+fn open_within(root: &OwnedFd, path: &[u8], flags: OFlags) -> Result<OwnedFd> {
+    openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT)
+}
+
+/// Succeeds only if `root` belongs to the mount that has started this process.
+fn probe(root: &OwnedFd) -> Result<()> {
+    match open_within(root, PROBE.as_bytes(), ONLY_PATH) {
+        Err(error) if error.raw_os_error() == PROBE_ERROR => Ok(()),
         // Before the lookup, the kernel may ask for the attributes of the root, which need the cluster. So a timeout
         // does not show that this is another file system.
-        Err(Errno::TIMEDOUT) => return Err(Errno::TIMEDOUT),
-        _ => return Err(Errno::from_raw_os_error(NOT_THE_MOUNT)),
+        Err(Errno::TIMEDOUT) => Err(Errno::TIMEDOUT),
+        _ => Err(Errno::from_raw_os_error(NOT_THE_MOUNT)),
     }
+}
 
+/// Make the probe, and then execute the call in the mount with this `root`.
+fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
+    probe(root)?;
+
+    let reach = |path: &[u8], flags| open_within(root, path, flags);
     let directory = |at: &At| reach(&at.directory, ONLY_PATH | OFlags::DIRECTORY);
     // The kernel raises `IN_MODIFY` if a call sets only the modification time, and `IN_ATTRIB` if it sets both times.
     let set_times = |path, access_time| {

@@ -20,6 +20,13 @@ use tokio::time::timeout;
 /// How long one system call may take. The FUSE requests that the call causes may have to wait for an election.
 const CALL_TIME: Duration = Duration::from_secs(20);
 
+/// The result of a system call of the replay process.
+pub enum CallResult {
+    Succeeded,
+    /// The call has failed with this error number.
+    Failed(i32),
+}
+
 /// A running replay process. It ends when its input is closed, and so also when the mount's process is killed.
 pub struct ReplayProcess {
     mounted: Arc<Mounted>,
@@ -40,30 +47,37 @@ impl ReplayProcess {
         let child = command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).spawn()?;
 
         // The mount recognizes the requests of the process by its id.
-        mounted.replay.set_process(Some(child.id()));
+        mounted.replay.register_process(child.id());
         Ok(ReplayProcess { mounted, child, calls })
     }
 
-    /// Have the process execute a call. Returns the error number of the call, or 0 for a success. `Err`: the process
-    /// has ended, or hangs.
-    pub async fn execute(&mut self, call: &Syscall) -> Result<i32> {
+    /// Have the process execute a call. Fails if the process has ended, or hangs.
+    pub async fn execute(&mut self, call: &Syscall) -> Result<CallResult> {
         let order = serde_json::to_string(call)? + "\n";
         self.calls.write_all(order.as_bytes()).await?;
 
-        let mut result = String::new();
-        let answered = timeout(CALL_TIME, self.calls.read_line(&mut result)).await;
+        let mut line = String::new();
+        let answered = timeout(CALL_TIME, self.calls.read_line(&mut line)).await;
         answered.map_err(|_| Error::other("it does not answer"))??;
+        self.release_held_replies();
 
-        // A call that sets a file's times causes a `setattr` request. The reply to that request is *unconditional*: the
-        // kernel takes the size in it even after a newer reply. If the file has grown meanwhile, its old size would
-        // come back. So the mount holds back the replies with a larger size until the kernel has processed the
-        // unconditional one. That has happened now, because the call has returned.
+        match line.trim().parse() {
+            Ok(0) => Ok(CallResult::Succeeded),
+            Ok(errno) => Ok(CallResult::Failed(errno)),
+            // If the process has ended, the line is empty.
+            Err(_) => Err(Error::other("it has ended")),
+        }
+    }
+
+    /// Release the replies that had to wait until the last call has returned.
+    ///
+    /// A call that sets a file's times causes a `setattr` request. The reply to that request is *unconditional*: the
+    /// kernel takes the size in it even after a newer reply, so a file that has grown would get its old size back. The
+    /// mount therefore holds back the replies with a larger size until the kernel has processed the unconditional one.
+    fn release_held_replies(&self) {
         if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }
-
-        // If the process has ended, the line is empty.
-        result.trim().parse().map_err(|_| Error::other("it has ended"))
     }
 
     pub async fn stop(self) {
@@ -79,6 +93,6 @@ fn kill_and_reap(mounted: &Mounted, mut child: Child) {
     let pid = Pid::from_child(&child);
     // With `NOWAIT`, this waits for the exit without reaping the process.
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
-    mounted.replay.set_process(None);
+    mounted.replay.unregister_process();
     let _ = child.wait();
 }

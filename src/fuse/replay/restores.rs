@@ -60,10 +60,28 @@ struct HiddenPath {
     inner_path: Bytes,
 }
 
+/// Where a [`HiddenPath`] ends.
+enum Depth {
+    HiddenDirectory,
+    /// At an entry of the hidden directory.
+    Entry,
+    BelowEntry,
+}
+
+impl HiddenPath {
+    fn depth(&self) -> Depth {
+        match self.inner_path.iter().filter(|byte| **byte == b'/').count() {
+            0 => Depth::HiddenDirectory,
+            1 => Depth::Entry,
+            _ => Depth::BelowEntry,
+        }
+    }
+}
+
 impl Restores {
     pub fn translate(&mut self, event: &Event) -> Translation {
         let event = event.clone();
-        match split(&event.site.path) {
+        match split_at_hidden(&event.site.path) {
             Some(path) => self.translate_hidden(event, path),
             None => Translation::Event(self.translate_visible(event)),
         }
@@ -72,7 +90,7 @@ impl Restores {
     /// Translate an event outside of hidden directories.
     fn translate_visible(&mut self, mut event: Event) -> Event {
         if let EventKind::Rename { from } = &event.kind
-            && let Some(source) = split(&from.path)
+            && let Some(source) = split_at_hidden(&from.path)
         {
             // A restored entry is renamed out of the hidden directory.
             // No exchange follows, so the restore need not be remembered.
@@ -91,33 +109,32 @@ impl Restores {
     fn translate_hidden(&mut self, event: Event, path: HiddenPath) -> Translation {
         // A visible entry that is renamed into the hidden directory counts as removed.
         if let EventKind::Rename { from } = &event.kind
-            && split(&from.path).is_none()
+            && split_at_hidden(&from.path).is_none()
         {
             return Translation::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
         }
 
+        let depth = path.depth();
         let HiddenPath { target, inner_path } = path;
-        // The depth is 0 for the hidden directory itself, and 1 for its entries.
-        let depth = inner_path.iter().filter(|byte| **byte == b'/').count();
         let phase = self.targets.get(&target).copied();
         match (&event.kind, depth, phase) {
-            // The hidden directory is created: a restore begins.
-            (EventKind::Create, 0, _) => {
+            // A restore begins.
+            (EventKind::Create, Depth::HiddenDirectory, _) => {
                 if self.targets.len() >= RESTORES_MAX {
                     self.targets.clear();
                 }
                 self.targets.insert(target, Phase::Building);
                 Translation::Nothing
             }
-            // The hidden directory is removed: the restore ends. After an exchange, watchers have by now seen all old
-            // entries removed. Only now may they get the creations, because a new entry may have an old entry's name.
-            (EventKind::Remove, 0, _) => match self.targets.remove(&target) {
+            // The restore ends. After an exchange, watchers have by now seen all old entries removed. Only now may they
+            // get the creations, because a new entry may have an old entry's name.
+            (EventKind::Remove, Depth::HiddenDirectory, _) => match self.targets.remove(&target) {
                 Some(Phase::Exchanged { directory }) => Translation::Entries(event, Site { directory, path: target }),
                 Some(Phase::Building) | None => Translation::Event(event),
             },
             // After an exchange, the hidden directory has the old entries. Watchers still take them for entries of the
             // target, so their removal is reported there.
-            (EventKind::Remove, 1, Some(Phase::Exchanged { directory })) => {
+            (EventKind::Remove, Depth::Entry, Some(Phase::Exchanged { directory })) => {
                 let site = Site { directory, path: [target, inner_path].concat().into() };
                 Translation::Event(Event { site, ..event })
             }
@@ -131,7 +148,7 @@ impl Restores {
 }
 
 /// Split a path at its first hidden directory. `None`: it has none.
-fn split(path: &Bytes) -> Option<HiddenPath> {
+fn split_at_hidden(path: &Bytes) -> Option<HiddenPath> {
     let mut slashes = (0..path.len()).filter(|at| path[*at] == b'/');
     // `start` is the slash before the hidden directory's name. The search for the next slash continues from there.
     let start = slashes.find(|at| path[at + 1..].starts_with(RestoreStep::HIDDEN.as_bytes()))?;

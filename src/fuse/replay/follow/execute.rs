@@ -8,58 +8,64 @@
 use super::follower::Follower;
 use crate::replay::calls::NOT_THE_MOUNT;
 use crate::replay::plan::ReplayStep;
-use crate::replay::process::ReplayProcess;
+use crate::replay::process::{CallResult, ReplayProcess};
 
-/// Why an event was not raised.
-pub(super) enum Missed {
+/// Why a step has failed.
+pub(super) enum StepError {
     /// The tree has changed since the plan was made. A new plan may succeed.
-    ForNow,
-    /// The cluster or the process has failed.
+    TreeChanged,
+    /// The cluster or the replay process has failed.
     Unanswered,
-    /// This mount cannot raise it.
-    ForGood,
+    /// This mount cannot raise the event by any plan.
+    Impossible,
 }
 
 impl Follower {
     /// Have the replay process execute the steps, up to the first one that fails.
-    pub(super) async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
+    pub(super) async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), StepError> {
         for ReplayStep { call, names } in steps {
             // During the call, the process sees these names as they were before the other mount's change.
             self.mounted.replay.show(names);
-            let result = match self.process() {
+            let result = match self.running_process() {
                 Ok(process) => process.execute(&call).await,
                 Err(why) => Err(why),
             };
-            // `Ok` has the error number of the system call, or 0 for a success.
             match result {
-                Ok(0) => {}
-                // Before each call, the process makes a special lookup that only this mount answers, so that it never
-                // changes another file system. That lookup has failed.
-                Ok(NOT_THE_MOUNT) => {
-                    self.warn("the mount is no longer at its place, or cannot see the ids of processes");
-                    return Err(Missed::ForGood);
-                }
-                Ok(libc::EACCES | libc::EPERM | libc::EROFS) => {
-                    self.warn("the mount's user may not change some files; mount as root");
-                    return Err(Missed::ForGood);
-                }
-                // Another file system is mounted there, or the file is being executed.
-                Ok(libc::EXDEV | libc::EBUSY | libc::ETXTBSY) => return Err(Missed::ForGood),
-                Ok(libc::ETIMEDOUT) => return Err(Missed::Unanswered),
-                // Any other error, such as `ENOENT`, is taken to mean that the plan no longer fits the tree.
-                Ok(_) => return Err(Missed::ForNow),
+                Ok(CallResult::Succeeded) => {}
+                Ok(CallResult::Failed(errno)) => return Err(self.diagnose(errno)),
                 Err(why) => {
                     self.warn(&format!("the replay process has failed, and is started again: {why}"));
                     self.stop_process().await;
-                    return Err(Missed::Unanswered);
+                    return Err(StepError::Unanswered);
                 }
             }
         }
         Ok(())
     }
 
+    /// What the error number of a call means for the plan. Logs a warning if the cause is how the mount was set up.
+    fn diagnose(&self, errno: i32) -> StepError {
+        match errno {
+            // Before each call, the process makes a special lookup that only this mount answers, so that it never
+            // changes another file system. That lookup has failed.
+            NOT_THE_MOUNT => {
+                self.warn("the mount is no longer at its place, or cannot see the ids of processes");
+                StepError::Impossible
+            }
+            libc::EACCES | libc::EPERM | libc::EROFS => {
+                self.warn("the mount's user may not change some files; mount as root");
+                StepError::Impossible
+            }
+            // Another file system is mounted there, or the file is being executed.
+            libc::EXDEV | libc::EBUSY | libc::ETXTBSY => StepError::Impossible,
+            libc::ETIMEDOUT => StepError::Unanswered,
+            // Any other error, such as `ENOENT`, is taken to mean that the plan no longer fits the tree.
+            _ => StepError::TreeChanged,
+        }
+    }
+
     /// The replay process, which is started if there is none.
-    fn process(&mut self) -> std::io::Result<&mut ReplayProcess> {
+    fn running_process(&mut self) -> std::io::Result<&mut ReplayProcess> {
         let process = match self.process.take() {
             Some(process) => process,
             None => ReplayProcess::start(self.mounted.clone(), &self.mount_point)?,

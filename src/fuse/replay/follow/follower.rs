@@ -23,11 +23,11 @@ pub struct Follower {
     pub(super) mounted: Arc<Mounted>,
     pub(super) mount_point: PathBuf,
     /// The path of the mounted directory in the tree. The paths in events begin at that directory.
-    pub(super) top: Bytes,
-    /// The last entry whose events were fetched. `None`: unknown, so the next request only asks for the newest entry.
-    pub(super) through: Option<LogIndex>,
-    /// Events were missed, so a *rescan* is due: all watchers must be told to look at their files again.
-    pub(super) has_gap: bool,
+    pub(super) path_in_tree: Bytes,
+    /// The last entry whose events were fetched. While it is unknown, a request only asks for the newest entry.
+    pub(super) fetched_through: Option<LogIndex>,
+    /// Events were missed, so all watchers must be told to look at their files again.
+    pub(super) needs_rescan: bool,
     /// The replay process. `None`: it is started when it is next needed.
     pub(super) process: Option<ReplayProcess>,
     /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
@@ -48,7 +48,7 @@ pub struct Follower {
 impl Follower {
     pub(super) fn planner(&self) -> Planner<'_> {
         let deadline = Instant::now() + REQUEST_TIME;
-        Planner { mounted: &self.mounted, mount_points: &self.mount_points, top: &self.top, deadline }
+        Planner { mounted: &self.mounted, mount_points: &self.mount_points, path_in_tree: &self.path_in_tree, deadline }
     }
 
     pub(super) fn warn(&self, why: &str) {

@@ -3,37 +3,42 @@
 //! The kernel does that only for local system calls. So a child of the mount, the [replay process](crate::replay),
 //! repeats the change as system calls, which the mount answers without changing anything. The
 //! [`Planner`](crate::replay::plan::Planner) chooses the calls for each event, its *plan*. If an event could not be
-//! raised, the mount records a *gap*. It later makes up for that with a *rescan*, which tells watchers to look again.
+//! raised, the mount later makes up for that with a *rescan*, which tells watchers to look again.
 //!
 //! So that a call succeeds, the replay process may be shown something else at a name than is there now: an earlier
 //! inode, nothing, or a *placeholder*, which is an inode that exists only in the kernel. The kernel then drops the
 //! name's present inode from its cache. That can disturb programs: a file system that is mounted at the name is
 //! unmounted, and an open file appears as deleted in `/proc`.
 
-use super::execute::Missed;
+use super::execute::StepError;
 use super::follower::Follower;
 use crate::mount::table;
+use crate::replay::plan::{NameChanges, Timing};
 use crate::replay::restores::Translation;
 use keelfs_fs::{Attributes, DirectoryEntry, Event, EventKind, FileKind, LogIndex, Site};
 use std::time::{Duration, Instant};
 
-/// An event is *late* if it is raised more than this time after the change. Programs may have opened or mounted the
-/// changed name by then, so the plan must take more care not to disturb them.
+/// An event is [late](Timing::Late) if it is raised more than this time after the change.
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(1);
+/// An event gets up to three plans, because the tree may change between a plan and its steps, as during `rm -r`. The
+/// last plan depends less on the tree.
+const ATTEMPTS: [NameChanges; 3] = [NameChanges::OnRealInodes, NameChanges::OnRealInodes, NameChanges::OnPlaceholders];
+
+/// Watchers may have missed an event, so a rescan must follow.
+pub(super) struct Missed;
 
 impl Follower {
-    /// Raise an event. `false`: watchers may have missed it.
+    /// Raise an event of the cluster.
     ///
     /// `keelfs restore` builds a tree in a hidden directory, and then moves it into place. Its events are first
     /// [translated](crate::replay::restores), so that watchers see the old entries removed and the new ones created.
-    pub(super) async fn translate_and_replay(&mut self, event: &Event, is_late: bool) -> bool {
+    pub(super) async fn translate_and_replay(&mut self, event: &Event, timing: Timing) -> Result<(), Missed> {
         match self.restores.translate(event) {
-            Translation::Nothing => true,
-            Translation::Event(event) => self.replay(&event, is_late).await,
-            // A restore has filled this directory, so the event is followed by events for the directory's entries.
-            Translation::Entries(event, directory) => {
-                let is_raised = self.replay(&event, is_late).await;
-                if is_raised { self.announce_entries(&directory).await } else { false }
+            Translation::Nothing => Ok(()),
+            Translation::Event(event) => self.replay(&event, timing).await,
+            Translation::Entries(event, restored_directory) => {
+                self.replay(&event, timing).await?;
+                self.announce_entries(&restored_directory).await
             }
         }
     }
@@ -50,52 +55,51 @@ impl Follower {
         }
     }
 
-    /// Raise an event that counts as late, and record a gap if that fails.
     async fn replay_late(&mut self, event: &Event) {
-        let is_late = true;
-        let is_raised = self.replay(event, is_late).await;
-        self.has_gap |= !is_raised;
+        if let Err(Missed) = self.replay(event, Timing::Late).await {
+            self.needs_rescan = true;
+        }
     }
 
-    /// Raise one event. `false`: watchers may have missed it.
-    async fn replay(&mut self, event: &Event, is_late: bool) -> bool {
-        // An event that may have replaced a whole subtree cannot be repeated as one system call. At the mount's root,
-        // which has the empty path, every event counts as such, except a change of the root's attributes.
-        let replaces_root = event.site.path.is_empty() && event.kind != EventKind::Attributes;
-        let rescans_directory = event.kind == EventKind::Rescan && event.file == FileKind::Directory;
-        if replaces_root || rescans_directory {
+    /// Raise one event, or defer it.
+    async fn replay(&mut self, event: &Event, timing: Timing) -> Result<(), Missed> {
+        // No single system call repeats such an event.
+        if may_replace_subtree(event) {
             return self.rescan(&event.site.path).await;
         }
 
-        self.renew_mount_points(event, is_late).await;
-        if self.planner().must_wait(event).await {
+        self.renew_mount_points(event, timing).await;
+        if self.planner().must_defer(event).await {
             self.deferred.insert(event.ino, event.clone());
-            return true;
+            return Ok(());
         }
 
-        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. To depend less
-        // on the tree, the last plan unlinks and moves only placeholders. The third kind of failure, `Missed::ForGood`,
-        // means that this mount cannot raise the event at all. The event then counts as done, and makes no gap.
-        for is_last_try in [false, false, true] {
-            let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
-            let executed = self.execute(steps).await;
-            let should_retry = matches!(executed, Err(Missed::ForNow | Missed::Unanswered));
-            if !should_retry {
-                // If the event has deleted an inode, new kernels raise `IN_DELETE_SELF` only when they have dropped all
-                // former names of the inode from their cache. So ask the kernel to drop them.
-                let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
-                self.mounted.kernel.notifier().prune(deleted.as_slice());
-                return true;
+        for name_changes in ATTEMPTS {
+            let Ok(steps) = self.planner().plan(event, timing, name_changes).await else { return Err(Missed) };
+            match self.execute(steps).await {
+                Err(StepError::TreeChanged | StepError::Unanswered) => continue,
+                // An event that this mount cannot raise at all counts as done, and causes no rescan.
+                Ok(()) | Err(StepError::Impossible) => {
+                    self.prune_deleted_inode(event);
+                    return Ok(());
+                }
             }
         }
-        false
+        Err(Missed)
+    }
+
+    /// If the event has deleted an inode, ask the kernel to drop all former names of the inode from its cache. New
+    /// kernels raise `IN_DELETE_SELF` only then.
+    fn prune_deleted_inode(&self, event: &Event) {
+        let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
+        self.mounted.kernel.notifier().prune(deleted.as_slice());
     }
 
     /// The list of mount points is slow to read, so renew it only if it is old, and only in two cases. Before a late
     /// event, programs have had time to mount something on the changed name. And the close of an executable file is
     /// replayed on a placeholder, which would unmount whatever is mounted at the file's name.
-    async fn renew_mount_points(&mut self, event: &Event, is_late: bool) {
-        let needs_mount_points = is_late || event.kind == EventKind::Close;
+    async fn renew_mount_points(&mut self, event: &Event, timing: Timing) {
+        let needs_mount_points = timing == Timing::Late || event.kind == EventKind::Close;
         if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {
             let device = self.mounted.device;
             let points = tokio::task::spawn_blocking(move || table::all_mount_points_in(device)).await;
@@ -105,14 +109,14 @@ impl Follower {
     }
 
     /// Raise events as if each entry of this directory had just been created, and each file written and closed. This
-    /// tells watchers what a restore has put there. `false`: the cluster has not answered.
-    async fn announce_entries(&mut self, site: &Site) -> bool {
+    /// tells watchers what a restore has put there. Fails if the cluster does not answer.
+    async fn announce_entries(&mut self, site: &Site) -> Result<(), Missed> {
         let Site { directory, path } = site;
         // The listing comes in pages. Each request continues after the cookie of the last entry so far.
         let mut cookie = 0;
         loop {
-            let Ok(entries) = self.planner().entries(*directory, cookie).await else { return false };
-            let Some(last) = entries.last() else { return true };
+            let Ok(entries) = self.planner().entries(*directory, cookie).await else { return Err(Missed) };
+            let Some(last) = entries.last() else { return Ok(()) };
             cookie = last.cookie;
             for DirectoryEntry { name, attributes, .. } in entries {
                 let site = Site { directory: *directory, path: [path, &b"/"[..], name.as_bytes()].concat().into() };
@@ -127,19 +131,26 @@ impl Follower {
         }
     }
 
-    /// Tell all watchers at or below the path `subtree` to look again. `false`: the cluster has not answered.
-    pub(super) async fn rescan(&mut self, subtree: &[u8]) -> bool {
+    /// Tell all watchers at or below the path `subtree` to look again. Fails if the cluster or the replay process does
+    /// not answer.
+    pub(super) async fn rescan(&mut self, subtree: &[u8]) -> Result<(), Missed> {
         let root = self.mounted.root.ino();
         let others = self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root);
         for ino in [root].into_iter().chain(others) {
-            let Ok(step) = self.planner().rescan(ino, subtree).await else { return false };
-            // Only a missing answer fails the rescan. If the step fails because the inode has moved meanwhile, that
-            // move has its own event.
-            let executed = self.execute(Vec::from_iter(step)).await;
-            if let Err(Missed::Unanswered) = executed {
-                return false;
+            let Ok(step) = self.planner().rescan(ino, subtree).await else { return Err(Missed) };
+            match self.execute(Vec::from_iter(step)).await {
+                Err(StepError::Unanswered) => return Err(Missed),
+                // If the inode has moved meanwhile, that move has its own event.
+                Ok(()) | Err(StepError::TreeChanged | StepError::Impossible) => {}
             }
         }
-        true
+        Ok(())
     }
+}
+
+fn may_replace_subtree(event: &Event) -> bool {
+    let is_about_root = event.site.path.is_empty();
+    let may_replace_root = is_about_root && event.kind != EventKind::Attributes;
+    let rescans_directory = event.kind == EventKind::Rescan && event.file == FileKind::Directory;
+    may_replace_root || rescans_directory
 }

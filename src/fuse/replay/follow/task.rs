@@ -4,13 +4,14 @@
 //! which describes a change, and has each one *raised*, or *replayed*: a child of the mount repeats the change as a
 //! system call that [has no effect on the cluster](crate::replay).
 //!
-//! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, there is
-//! a *gap*, and the mount makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to
-//! look again.
+//! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, the mount
+//! makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to look again.
 
 use super::follower::{Follower, REQUEST_TIME};
-use super::raise::LATE_AFTER;
+use super::raise::{LATE_AFTER, Missed};
+use crate::callers::replay::ReplayProgress;
 use crate::mounted::Mounted;
+use crate::replay::plan::Timing;
 use crate::replay::restores::Restores;
 use keelfs_fs::{Event, EventKind, Ino, LogIndex, Refusal};
 use keelfs_proxy::{Events, Failure};
@@ -32,23 +33,23 @@ const ROOT_PATH: &[u8] = b"";
 impl Follower {
     /// Call this before the mount serves programs, so that no change after their first watch is missed.
     pub async fn new(mounted: Arc<Mounted>, mount_point: PathBuf) -> Follower {
-        let top = mounted.root.path.iter().flat_map(|name| [b"/", name.as_bytes()].concat()).collect();
+        let path_in_tree = mounted.root.path.iter().flat_map(|name| [b"/", name.as_bytes()].concat()).collect();
         let mut follower = Follower {
             mounted,
             mount_point,
-            top,
-            through: None,
-            has_gap: false,
+            path_in_tree,
+            fetched_through: None,
+            needs_rescan: false,
             process: None,
             restores: Restores::default(),
             deferred: HashMap::new(),
             mount_points: Vec::new(),
             mount_points_read: Instant::now(),
         };
-        // The first answer has no events. It only sets `through` to the newest entry. Without that answer, the mount
-        // will start at a later entry, and so misses the events in between.
+        // The first answer has no events. It only sets `fetched_through` to the newest entry. Without that answer, the
+        // mount will start at a later entry, and so misses the events in between.
         let first_answer = follower.fetch_events(START_TIME).await;
-        follower.has_gap = first_answer.is_none();
+        follower.needs_rescan = first_answer.is_none();
         follower
     }
 
@@ -65,13 +66,12 @@ impl Follower {
         let mut last_answer_at = Instant::now();
         loop {
             // The kernel ends the watches of a directory as soon as a reply shows that the directory was removed. So a
-            // `stat` of such a directory waits until its last events are raised. Tell these waiting requests that all
-            // events up to the entry `through` have been handled.
-            self.mounted.replay.note_replayed(self.through);
+            // `stat` of such a directory waits until its last events are raised, and needs to know the progress.
+            let progress = self.fetched_through.map_or(ReplayProgress::NotFollowing, ReplayProgress::Through);
+            self.mounted.replay.publish_progress(progress);
 
-            // An event is *late* if programs have had time to open or mount the changed name since, so that the replay
-            // must take care not to disturb them. For the event's age, assume the worst: it has happened right after
-            // the last answer, and has waited at the node while the mount was busy or paused.
+            // For the age of an event, assume the worst: it has happened right after the last answer, and has waited at
+            // the node while the mount was busy or paused.
             let waited_at_node = last_answer_at.elapsed();
             let Some(events) = self.fetch_events(REQUEST_TIME).await else {
                 sleep(RETRY_PAUSE).await;
@@ -79,20 +79,21 @@ impl Follower {
             };
             last_answer_at = Instant::now();
 
-            for event in merged(&events) {
+            for event in without_repeated_writes(&events) {
                 // An entry may have several events, so only the entries before this event's entry are complete.
                 let previous_entry = LogIndex(event.index.0.saturating_sub(1));
-                self.mounted.replay.note_replayed(Some(previous_entry));
+                self.mounted.replay.publish_progress(ReplayProgress::Through(previous_entry));
 
-                let is_late = waited_at_node + last_answer_at.elapsed() > LATE_AFTER;
-                let is_raised = self.translate_and_replay(event, is_late).await;
-                self.has_gap |= !is_raised;
+                let age = waited_at_node + last_answer_at.elapsed();
+                let timing = if age > LATE_AFTER { Timing::Late } else { Timing::Prompt };
+                if let Err(Missed) = self.translate_and_replay(event, timing).await {
+                    self.needs_rescan = true;
+                }
             }
             self.replay_deferred().await;
 
-            if self.has_gap {
-                let is_rescanned = self.rescan(ROOT_PATH).await;
-                self.has_gap = !is_rescanned;
+            if self.needs_rescan {
+                self.needs_rescan = self.rescan(ROOT_PATH).await.is_err();
                 sleep(RETRY_PAUSE).await;
             } else if !events.is_empty() {
                 sleep(GATHER_TIME).await;
@@ -104,31 +105,33 @@ impl Follower {
     /// or the nodes no longer have the events.
     async fn fetch_events(&mut self, within: Duration) -> Option<Vec<Event>> {
         let proxy = &self.mounted.proxy;
-        match proxy.nodes().events(&self.top, self.through, proxy.live_session(), Instant::now() + within).await {
+        let after = self.fetched_through;
+        match proxy.nodes().events(&self.path_in_tree, after, proxy.live_session(), Instant::now() + within).await {
             Ok(Ok(Events { events, through })) => {
-                self.through = Some(through);
+                self.fetched_through = Some(through);
                 return Some(events);
             }
             // The nodes no longer have the events. Continue from the newest entry, and make a rescan.
             Ok(Err(_gap)) => {
-                self.through = None;
-                self.has_gap = true;
+                self.fetched_through = None;
+                self.needs_rescan = true;
             }
             Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
-            // `through` is unchanged, so the next request asks for the same events again.
+            // The next request asks for the same events again.
             Err(_) => {}
         }
         None
     }
 }
 
-/// The events, without the repeated writes: a write is left out if the previous event of its inode is a write at the
-/// same path. One event is enough for both writes, because both have happened before the first one is replayed.
-fn merged(events: &[Event]) -> impl Iterator<Item = &Event> {
+/// Leave a write out if the previous event of its inode is a write at the same path. One event is enough for both
+/// writes, because both have happened before the first one is replayed.
+fn without_repeated_writes(events: &[Event]) -> impl Iterator<Item = &Event> {
     let mut last: HashMap<Ino, &Event> = HashMap::new();
     events.iter().filter(move |event| {
         let Some(before) = last.insert(event.ino, event) else { return true };
         let are_both_writes = event.kind == EventKind::Write && before.kind == EventKind::Write;
-        !(are_both_writes && before.site == event.site)
+        let is_repeated = are_both_writes && before.site == event.site;
+        !is_repeated
     })
 }

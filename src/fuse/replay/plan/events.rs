@@ -7,23 +7,31 @@
 //!
 //! A *rescan* tells all watchers in a subtree to look again, for example after events were missed.
 
+use super::names::NameChanges;
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
 use crate::replay::calls::Syscall;
 use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Query, path_below};
 use keelfs_proxy::Failure;
 
+/// How soon after its change an event is raised.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Timing {
+    Prompt,
+    /// Programs have had time to open the present inodes at the event's names, or to mount something there. So the plan
+    /// must take more care not to disturb them.
+    Late,
+}
+
 impl Planner<'_> {
     /// The steps that raise an event.
-    ///
-    /// * `is_late`: the change is so old that programs have had time to open the present inodes at the event's names.
-    /// * `is_last_try`: earlier plans for the event have failed. So the calls unlink or move no inodes of the tree, but
-    ///   only made-up ones, *placeholders*.
-    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
-        // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
-        let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
-        let may_be_watched = inodes.any(|ino| self.is_known(ino));
-        if !may_be_watched {
+    pub async fn plan(
+        &self,
+        event: &Event,
+        timing: Timing,
+        name_changes: NameChanges,
+    ) -> Result<Vec<ReplayStep>, Failure> {
+        if !self.may_be_watched(event) {
             return Ok(Vec::new());
         }
         // The root has no name that a call could change, so only tell its watchers to look again.
@@ -43,11 +51,14 @@ impl Planner<'_> {
         // A name is *in use* if the kernel has its present inode in the cache, so that programs may be using it.
         let names: Vec<&EventName> = source.iter().chain([&target]).collect();
         let in_use: Vec<&EventName> = names.iter().copied().filter(|name| self.is_in_use(name)).collect();
-        if in_use.iter().any(|name| self.would_harm(name, is_late)) {
+        if in_use.iter().any(|name| self.would_harm(name, timing)) {
             return Ok(touch_instead(&names, &in_use));
         }
 
-        let mut steps = self.change_names(event, source.as_ref(), &target, is_last_try);
+        let mut steps = match &source {
+            Some(source) => vec![self.rename(event, source, &target, name_changes)],
+            None => self.create_or_remove(event, &target, name_changes),
+        };
         // These steps make the kernel drop the present inodes at the names. If one is the working directory of a
         // program, `getcwd` fails for that program until the name is looked up again. So add that lookup.
         for name in in_use {
@@ -58,14 +69,24 @@ impl Planner<'_> {
         Ok(steps)
     }
 
+    /// The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
+    fn may_be_watched(&self, event: &Event) -> bool {
+        let directories = event.sites().map(|site| self.directory(site));
+        directories.chain([event.ino]).chain(event.deleted).any(|ino| self.is_known(ino))
+    }
+
     /// Whether programs would notice if the kernel dropped the present inode at this name. A file system that is
-    /// mounted there would be unmounted, and a file that is open there would appear as deleted in `/proc`. An open file
-    /// counts only for a late event, because programs have then had time to open it since the change.
-    fn would_harm(&self, name: &EventName, is_late: bool) -> bool {
+    /// mounted there would be unmounted, and a file that is open there would appear as deleted in `/proc`.
+    fn would_harm(&self, name: &EventName, timing: Timing) -> bool {
         let is_open_file = |present: Attributes| {
             present.kind != FileKind::Directory && self.mounted.files.handles().is_open(present.ino)
         };
-        (is_late && name.present.is_some_and(is_open_file)) || self.is_mounted_on(name)
+        let harms_open_file = match timing {
+            // Programs have hardly had time to open the file since the change.
+            Timing::Prompt => false,
+            Timing::Late => name.present.is_some_and(is_open_file),
+        };
+        harms_open_file || self.is_mounted_on(name)
     }
 
     /// The step that tells the watchers of an inode to look again. `None`: the inode is gone, or is neither at nor

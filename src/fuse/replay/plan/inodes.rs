@@ -10,15 +10,17 @@
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
+use crate::callers::replay::Shown;
 use crate::replay::calls::Syscall;
-use keelfs_fs::{Attributes, Event, EventKind, FileKind, Query};
+use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Query};
 use keelfs_proxy::Failure;
 
 impl Planner<'_> {
     /// Whether the event must wait until its file is no longer open on this mount. That is so for the close of an
     /// executable file: such a close is replayed on a placeholder, which would make the open file appear as deleted.
-    pub async fn must_wait(&self, event: &Event) -> bool {
-        if event.kind != EventKind::Close || !self.mounted.files.handles().is_open(event.ino) {
+    pub async fn must_defer(&self, event: &Event) -> bool {
+        let closes_open_file = event.kind == EventKind::Close && self.mounted.files.handles().is_open(event.ino);
+        if !closes_open_file {
             return false;
         }
         let found = self.find(Query::Attributes { ino: event.ino }).await;
@@ -28,40 +30,49 @@ impl Planner<'_> {
     /// The steps for an event that changes no name, such as a write. The watchers of the directory get the event with
     /// the `name` that the inode had at the change. The watchers of the inode get the event wherever the inode is now.
     pub(super) async fn change_inode(&self, event: &Event, name: EventName) -> Result<Vec<ReplayStep>, Failure> {
-        // A close is replayed by opening the file for writing and closing it. Nobody could execute the file meanwhile,
-        // so an executable file is not opened itself: a placeholder is shown at its name.
-        let executable = name.present.filter(|present| event.kind == EventKind::Close && is_executable(present));
-        if let Some(executable) = executable {
-            // The placeholder makes the kernel drop the present inode at the name. Leave the event out if that would
-            // harm a mounted file system or an open file. `must_wait` has already checked the event's own file.
-            let is_other_and_open = executable.ino != event.ino && self.mounted.files.handles().is_open(executable.ino);
-            if is_other_and_open || self.is_mounted_on(&name) {
-                return Ok(Vec::new());
-            }
-        }
-
-        // The call uses the present inode at the name. A placeholder stands in if that is missing or executable.
         let shown = match name.present {
-            Some(present) if executable.is_none() => present.ino,
-            _ => self.mounted.replay.placeholder(event.file == FileKind::Directory),
+            // A close is replayed by opening the file for writing and closing it. Nobody could execute the file
+            // meanwhile, so a placeholder stands in for an executable file.
+            Some(present) if event.kind == EventKind::Close && is_executable(&present) => {
+                if self.placeholder_would_harm(event, &name, present.ino) {
+                    return Ok(Vec::new());
+                }
+                self.mounted.replay.new_placeholder(event.file)
+            }
+            Some(present) => present.ino,
+            None => self.mounted.replay.new_placeholder(event.file),
         };
 
         let mut steps = Vec::new();
         if let Some(call) = call_for_inode(event, name.at.path(), name.present) {
-            steps.push(name.step(call, Some(shown)));
+            steps.push(name.step(call, Shown::Inode(shown)));
         }
-
-        // If the call has not reached the event's inode, the watchers of that inode need a second call, at its present
-        // path. A close gets none, because that call would open the real file for writing. Nor does an inode that the
-        // kernel does not know: the kernel never forgets a watched inode, so nobody watches this one.
-        let needs_second_call = shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino);
-        if needs_second_call
-            && let Some(path) = self.path_of(event.ino).await?
-            && let Some(call) = call_for_inode(event, path, None)
-        {
+        let reaches_events_inode = shown == event.ino;
+        if !reaches_events_inode && let Some(call) = self.call_at_present_path(event).await? {
             steps.push(call.into());
         }
         Ok(steps)
+    }
+
+    /// Whether a placeholder in place of the inode `present` would harm an open file or a mounted file system.
+    fn placeholder_would_harm(&self, event: &Event, name: &EventName, present: Ino) -> bool {
+        // `must_defer` has already checked the event's own file.
+        let is_other_and_open = present != event.ino && self.mounted.files.handles().is_open(present);
+        is_other_and_open || self.is_mounted_on(name)
+    }
+
+    /// The call, if any, that tells the watchers of the event's inode, wherever that inode is now.
+    async fn call_at_present_path(&self, event: &Event) -> Result<Option<Syscall>, Failure> {
+        // That call would open the real file for writing.
+        if event.kind == EventKind::Close {
+            return Ok(None);
+        }
+        // The kernel never forgets a watched inode, so nobody watches one that it does not know.
+        if !self.is_known(event.ino) {
+            return Ok(None);
+        }
+        let path = self.path_of(event.ino).await?;
+        Ok(path.and_then(|path| call_for_inode(event, path, None)))
     }
 }
 

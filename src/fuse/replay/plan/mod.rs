@@ -28,5 +28,7 @@ mod names;
 mod planner;
 mod steps;
 
+pub use events::Timing;
+pub use names::NameChanges;
 pub use planner::Planner;
 pub use steps::ReplayStep;

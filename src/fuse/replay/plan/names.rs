@@ -2,54 +2,79 @@
 //!
 //! To make inotify report the change, a helper process [repeats](super) it as a system call. The change has already
 //! happened, so during the call the mount *shows* that process the names as they were before. For a rename from `a` to
-//! `b`, it shows the moved inode at `a`, and at `b` the replaced inode or nothing. `name.step(call, shown)` is a call
-//! during which `name` leads to the inode `shown`, or to nothing if that is `None`.
+//! `b`, it shows the moved inode at `a`, and at `b` the replaced inode or nothing.
 //!
 //! The kernel then unlinks or moves the shown inode in its cache, and notifies the watchers of that inode. Where the
 //! real inode is not needed, or would make the cache wrong, the mount shows a *placeholder*, which is not in the tree.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep};
+use crate::callers::replay::Shown;
 use crate::replay::calls::Syscall;
 use keelfs_fs::{Event, EventKind, FileKind, Ino};
 
+/// Which inodes the calls of a plan unlink or move.
+#[derive(Clone, Copy)]
+pub enum NameChanges {
+    /// The real inodes, where they may have watchers, and where the kernel's cache stays right.
+    OnRealInodes,
+    /// Only placeholders. This is the last resort, after other plans for the event have failed.
+    OnPlaceholders,
+}
+
 impl Planner<'_> {
-    /// The steps for a creation or removal of `target`, or for a rename from `source` to `target`. `is_last_try`:
-    /// earlier plans for the event have failed, so no real inode is shown.
-    pub(super) fn change_names(
+    pub(super) fn rename(
         &self,
         event: &Event,
-        source: Option<&EventName>,
+        source: &EventName,
         target: &EventName,
-        is_last_try: bool,
+        name_changes: NameChanges,
+    ) -> ReplayStep {
+        // `event.deleted` is the inode that was at the target, if it has lost its last name through this change.
+        let replaced = self.if_worth_showing(event.deleted, name_changes);
+        // The kernel will cache the moved inode at the target. That is right only if the inode is still there now.
+        let still_at_target = target.present.map(|present| present.ino).filter(|ino| *ino == event.ino);
+        let moved = self.real_or_placeholder(still_at_target, event.file, name_changes);
+
+        let call = Syscall::Rename { from: source.at.clone(), to: target.at.clone() };
+        let mut step = target.step(call, replaced.map_or(Shown::Missing, Shown::Inode));
+        step.names.extend(source.shown_as(Shown::Inode(moved)));
+        step
+    }
+
+    /// A removal takes one step, and so does a creation. But a rename from outside the mounted directory arrives as a
+    /// creation too. If it has replaced a file, it takes both steps, so that the file's watchers see the removal.
+    pub(super) fn create_or_remove(
+        &self,
+        event: &Event,
+        name: &EventName,
+        name_changes: NameChanges,
     ) -> Vec<ReplayStep> {
         let is_directory = event.file == FileKind::Directory;
-        // A real inode is shown for the sake of its watchers. An inode that the kernel does not know has none.
-        let if_usable = |ino: Option<Ino>| ino.filter(|ino| !is_last_try && self.is_known(*ino));
-        let real_or_placeholder = |ino| if_usable(ino).unwrap_or_else(|| self.mounted.replay.placeholder(is_directory));
-        // `event.deleted` is the inode that was at the target, if it has lost its last name through this change.
-        let replaced = if_usable(event.deleted);
+        let remove = || {
+            let removed = self.real_or_placeholder(event.deleted, event.file, name_changes);
+            name.step(Syscall::Remove { at: name.at.clone(), is_directory }, Shown::Inode(removed))
+        };
+        let create = || name.step(Syscall::Create { at: name.at.clone(), is_directory }, Shown::Missing);
 
-        if let Some(source) = source {
-            // The kernel will cache the moved inode at the target. That is right only if the inode is still there now.
-            let still_at_target = target.present.map(|present| present.ino).filter(|ino| *ino == event.ino);
-            let moved = real_or_placeholder(still_at_target);
-            let mut step = target.step(Syscall::Rename { from: source.at.clone(), to: target.at.clone() }, replaced);
-            step.names.extend(source.shown_as(Some(moved)));
-            return vec![step];
+        if event.kind == EventKind::Remove {
+            return vec![remove()];
         }
+        match self.if_worth_showing(event.deleted, name_changes) {
+            Some(_replaced) => vec![remove(), create()],
+            None => vec![create()],
+        }
+    }
 
-        let mut steps = Vec::new();
-        // A removal takes one step, and so does a creation. But a rename from outside the mounted directory arrives as
-        // a creation too. If it has replaced a file, it takes both steps, so that the file's watchers see the removal.
-        let is_removal = event.kind == EventKind::Remove;
-        if is_removal || replaced.is_some() {
-            let remove = Syscall::Remove { at: target.at.clone(), is_directory };
-            steps.push(target.step(remove, Some(real_or_placeholder(event.deleted))));
+    fn real_or_placeholder(&self, real: Option<Ino>, kind: FileKind, name_changes: NameChanges) -> Ino {
+        self.if_worth_showing(real, name_changes).unwrap_or_else(|| self.mounted.replay.new_placeholder(kind))
+    }
+
+    /// A real inode is shown for the sake of its watchers. An inode that the kernel does not know has none.
+    fn if_worth_showing(&self, real: Option<Ino>, name_changes: NameChanges) -> Option<Ino> {
+        match name_changes {
+            NameChanges::OnRealInodes => real.filter(|ino| self.is_known(*ino)),
+            NameChanges::OnPlaceholders => None,
         }
-        if !is_removal {
-            steps.push(target.step(Syscall::Create { at: target.at.clone(), is_directory }, None));
-        }
-        steps
     }
 }

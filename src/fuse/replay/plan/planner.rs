@@ -9,12 +9,12 @@
 //! An inode is *known* if the kernel has it in its cache. Only a known inode can be watched or in use.
 
 use super::steps::EventName;
-use crate::callers::replay::ShownName;
+use crate::callers::replay::{Shown, ShownName};
 use crate::mount::table;
 use crate::mounted::Mounted;
 use crate::replay::calls::{At, PROBE};
 use bytes::Bytes;
-use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Location, Name, Query, Refusal, Site, path_below};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal, Site, path_below};
 use keelfs_proxy::{Failure, ask};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub struct Planner<'a> {
     /// The mount points that any namespace has recently had within this mount.
     pub mount_points: &'a [PathBuf],
     /// The path of the mounted directory in the tree, with a slash before each name. It is empty for the tree's root.
-    pub top: &'a [u8],
+    pub path_in_tree: &'a [u8],
     /// The deadline of all queries to the cluster.
     pub deadline: Instant,
 }
@@ -45,19 +45,21 @@ impl Planner<'_> {
     pub(super) async fn resolve(&self, site: &Site) -> Result<EventName, Failure> {
         let parent = self.directory(site);
         let name = site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-        if let Some(directory) = self.path_of(parent).await? {
-            let location = location(parent, name)?;
-            let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
-            return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
-        }
+        let Some(directory) = self.path_of(parent).await? else { return self.resolve_by_detour(parent, name) };
+        let location = location(parent, name)?;
+        let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
+        Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None })
+    }
 
-        // The directory has no path in the mount any more, so show it under a made-up name in the root: `PROBE`, which
-        // is `.keelfs-replay`, and the inode number, which makes the name unique. If the kernel does not know the
-        // directory, nobody watches it, and a placeholder will do.
+    /// Reach a name whose directory has no path in the mount any more, by showing that directory under a made-up name
+    /// in the root, such as `.keelfs-replay-42`. The inode number makes the name unique.
+    fn resolve_by_detour(&self, parent: Ino, name: &[u8]) -> Result<EventName, Failure> {
         let made_up = format!("{PROBE}-{}", parent.0);
-        let is_directory = true;
-        let shown_parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(is_directory) };
-        let detour = ShownName { at: location(self.mounted.root.ino(), made_up.as_bytes())?, ino: Some(shown_parent) };
+        // If the kernel does not know the directory, nobody watches it, and a placeholder will do.
+        let shown_parent =
+            if self.is_known(parent) { parent } else { self.mounted.replay.new_placeholder(FileKind::Directory) };
+        let in_root = location(self.mounted.root.ino(), made_up.as_bytes())?;
+        let detour = ShownName { at: in_root, shown: Shown::Inode(shown_parent) };
         Ok(EventName {
             at: At { directory: made_up.into(), name: name.into() },
             location: location(shown_parent, name)?,
@@ -83,7 +85,7 @@ impl Planner<'_> {
         }
         let answer = self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await;
         let Some(path): Option<Bytes> = none_if_missing(answer.and_then(ask::typed))? else { return Ok(None) };
-        Ok(path_below(&path, self.top).map(|in_mount| [b".", in_mount].concat()))
+        Ok(path_below(&path, self.path_in_tree).map(|in_mount| [b".", in_mount].concat()))
     }
 
     /// The attributes that a query returns. `None`: the name or the inode does not exist.

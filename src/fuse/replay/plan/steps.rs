@@ -7,9 +7,9 @@
 //! The change has already happened, so a call succeeds only if the mount *shows* the process some names as they were
 //! before. For example, during `unlink("a")`, the mount answers a lookup of the removed name `a` with an inode.
 
-use crate::callers::replay::ShownName;
+use crate::callers::replay::{Shown, ShownName};
 use crate::replay::calls::{At, Syscall};
-use keelfs_fs::{Attributes, FileKind, Ino, Location};
+use keelfs_fs::{Attributes, FileKind, Location};
 
 /// A system call, and the names that the replay process is shown instead of the present ones during that call.
 pub struct ReplayStep {
@@ -37,14 +37,14 @@ pub(super) struct EventName {
 }
 
 impl EventName {
-    /// A call during which this name leads to `shown`, or to nothing.
-    pub(super) fn step(&self, call: Syscall, shown: Option<Ino>) -> ReplayStep {
+    /// A call during which the replay process finds `shown` at this name.
+    pub(super) fn step(&self, call: Syscall, shown: Shown) -> ReplayStep {
         ReplayStep { call, names: self.shown_as(shown).collect() }
     }
 
-    /// What the replay process must be shown to find `ino` at this name.
-    pub(super) fn shown_as(&self, ino: Option<Ino>) -> impl Iterator<Item = ShownName> {
-        self.detour.iter().cloned().chain([ShownName { at: self.location.clone(), ino }])
+    /// All names that the replay process must be shown to find `shown` at this name.
+    pub(super) fn shown_as(&self, shown: Shown) -> impl Iterator<Item = ShownName> {
+        self.detour.iter().cloned().chain([ShownName { at: self.location.clone(), shown }])
     }
 }
 
