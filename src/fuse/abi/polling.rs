@@ -55,33 +55,42 @@ struct PollingState {
     paused_until: Option<Instant>,
 }
 
+impl PollingState {
+    fn is_paused(&self) -> bool {
+        self.paused_until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
 impl Polling {
     pub fn new(device: OwnedFd, readers: usize) -> Polling {
         Polling { device, readers, state: Mutex::default(), streak_ended: Condvar::new() }
     }
 
-    /// A reader calls this after it has handled a request, and before it reads the device again. The call may poll, or
-    /// keep the reader idle.
+    /// A reader calls this if it could not answer a request at once.
+    pub fn break_streak(&self) {
+        self.end_streak(&mut self.state.lock());
+    }
+
+    /// Count a request that is already answered. During a long streak, then poll for the next request, or keep this
+    /// reader idle. A reader calls this before it reads the device again.
     ///
     /// `caller` is the thread that has sent the request. It is [`UNKNOWN_THREAD`] if the kernel has sent the request by
-    /// itself, and such a request continues any streak. `is_answered` says whether the reply is already sent.
-    pub fn after_request(&self, caller: u32, is_answered: bool) {
+    /// itself, and such a request continues any streak.
+    pub fn count_and_poll(&self, caller: u32) {
         let mut state = self.state.lock();
-        if !is_answered {
-            return self.end_streak(&mut state);
-        }
         if caller != UNKNOWN_THREAD && caller != state.caller {
             state.caller = caller;
             return self.end_streak(&mut state);
         }
 
         state.streak = state.streak.wrapping_add(1);
-        if state.streak < STREAK_MIN || state.paused_until.is_some_and(|until| Instant::now() < until) {
+        if state.streak < STREAK_MIN || state.is_paused() {
             return;
         }
 
         // The readers get here one after the other. Each becomes idle, except the last one, which polls.
-        if state.idle_readers + 1 < self.readers {
+        let is_last_reader = state.idle_readers + 1 >= self.readers;
+        if !is_last_reader {
             self.stay_idle(&mut state);
             // Either the streak has ended, or it has stalled because the polling reader may be blocked. A stalled
             // streak must end too, so that all idle readers return to the device.

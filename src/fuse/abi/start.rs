@@ -35,13 +35,19 @@ impl Wake for TaskWaker {
     }
 }
 
-/// Poll a task once on this thread, and leave the rest to the runtime. Returns whether the task has ended already.
-pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
+/// The state of a task after its first poll.
+pub enum Started {
+    Finished,
+    Waiting,
+}
+
+/// Poll a task once on this thread, and leave the rest to the runtime.
+pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> Started {
     let _context = runtime.enter();
     let task_waker = Arc::new(TaskWaker { runtime: runtime.clone(), state: Mutex::new(TaskState::FirstPoll) });
     let waker = Waker::from(task_waker.clone());
     if task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
-        return true;
+        return Started::Finished;
     }
 
     let before = std::mem::replace(&mut *task_waker.state.lock(), TaskState::Pending(task));
@@ -50,7 +56,7 @@ pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     if matches!(before, TaskState::Woken) {
         waker.wake();
     }
-    false
+    Started::Waiting
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
 impl Adapter {
     /// Record that a request has arrived, and create its context: the caller and the deadline.
     pub(super) fn call(&self, request: &Request) -> Call {
-        self.settle_last_reply(request);
+        self.confirm_last_reply(request);
         let arrived = Instant::now();
         Call {
             mounted: self.mounted.clone(),
@@ -36,7 +36,7 @@ impl Adapter {
     }
 
     /// Record what this request proves about the last reply to the same thread.
-    fn settle_last_reply(&self, request: &Request) {
+    fn confirm_last_reply(&self, request: &Request) {
         // After another mount has renamed `a/d` to `b/d`, a reply shows `d` in `b`. The kernel then tries to move `d`
         // in its cache, which may fail. If the last reply was of that kind, the move has succeeded if this request is
         // about `d` (`wire::node` is the FUSE node id that the request is about).

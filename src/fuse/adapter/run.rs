@@ -9,7 +9,7 @@
 
 use super::admission::{LISTING_BYTES, NO_DATA};
 use super::shared::Adapter;
-use crate::abi::start::start;
+use crate::abi::start::{Started, start};
 use crate::abi::waiting::{self, Signal};
 use crate::activity::Begun;
 use crate::callers::signals;
@@ -35,7 +35,7 @@ impl Adapter {
         if self.is_replay(request) {
             return reply.respond(Err(Errno::EPERM), &self.mounted);
         }
-        self.run_any(request, data_bytes, reply, work);
+        self.admit_and_run(request, data_bytes, reply, work);
     }
 
     /// As [`Adapter::run`], for a request that a read-only mount refuses.
@@ -56,11 +56,11 @@ impl Adapter {
         R: Respond,
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,
     {
-        self.run_any(request, NO_DATA, reply, |call| work(Replayed::new(call)));
+        self.admit_and_run(request, NO_DATA, reply, |call| work(Replayed::new(call)));
     }
 
     /// The part of [`Adapter::run`] that is the same for every caller, including the replay process.
-    fn run_any<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    fn admit_and_run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,
@@ -95,11 +95,14 @@ impl Adapter {
     /// the memory of the process. If the kernel's next request is expected soon, the event loop may also poll for that
     /// request instead of going to sleep.
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
-        let is_answered = start(&self.mounted.runtime, Box::pin(task));
+        let started = start(&self.mounted.runtime, Box::pin(task));
         if let Some(memory_limit) = &self.memory_limit {
             memory_limit.enforce(&self.mounted);
         }
-        self.polling.after_request(request.pid(), is_answered);
+        match started {
+            Started::Finished => self.polling.count_and_poll(request.pid()),
+            Started::Waiting => self.polling.break_streak(),
+        }
     }
 
     /// As [`Adapter::run`], for dirty pages of a mapping that the kernel writes back. The program that has changed the
@@ -144,13 +147,17 @@ impl Adapter {
 
     /// As [`Adapter::run`], for a request to lock or unlock.
     pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
-        if !lock.wait {
+        if lock.wait {
+            self.wait_for_lock(request, lock, reply);
+        } else {
             // Nothing interrupts a request that does not wait, so its signal is never set.
-            return self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
+            self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
         }
+    }
 
-        // A wait for a lock may last long, so such waits have their own limit. If they counted as requests in flight,
-        // they could use up that limit, and block the unlock that would end them.
+    /// A wait for a lock may last long, so such waits have their own limit. If they counted as requests in flight, they
+    /// could use up that limit, and block the unlock that would end them.
+    fn wait_for_lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         let id = request.request_id();
         let signal = Arc::new(Signal::new());
         let waits = self.lock_waits.clone();
@@ -168,9 +175,8 @@ impl Adapter {
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
             // When the caller gets a signal, the kernel interrupts the request, which sets `signal`. The work then
-            // normally cancels the wait, and ends by itself. `until_signal` abandons the work only if the signal has
-            // killed the caller. For a caller in another pid namespace, the mount cannot see that, and so abandons the
-            // work when the timeout has passed since the signal. Without a signal, the timeout has no effect.
+            // normally cancels the wait, and ends by itself. The timeout counts only from the signal, and only for a
+            // caller in another pid namespace, of which the mount cannot see whether the signal has killed it.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);
