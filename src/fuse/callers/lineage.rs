@@ -15,35 +15,50 @@ pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
 /// process without a network and without any right, even if the process is in a container.
 pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 
-/// A process, then its parent, and so on. `None`: the caller cannot be identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lineage(Option<Vec<Process>>);
+pub enum Lineage {
+    /// The caller's process, then its parent, and so on.
+    Known(Vec<Process>),
+    /// The caller of an earlier request has ended, and so relies on no lock.
+    Ended,
+    /// The caller cannot be identified, and so may rely on any lock.
+    Unknown,
+}
 
 impl Lineage {
     /// Read the lineage from `/proc`, which blocks while one of its processes is in `execve`.
     pub fn of_thread(tid: u32) -> Lineage {
-        Lineage(Process::of_thread(tid).map(|process| process.with_ancestors().collect()))
+        match Process::of_thread(tid) {
+            Some(process) => Lineage::Known(process.with_ancestors().collect()),
+            None => Lineage::Unknown,
+        }
     }
 
-    /// The lineage of the caller of an earlier request. If that thread has ended, it relies on no lock, so its lineage
-    /// is empty instead of unknown.
+    /// As [`Lineage::of_thread`], for the caller of an earlier request, which may have ended since.
     pub fn of_former_caller(tid: u32) -> Lineage {
         match Lineage::of_thread(tid) {
-            Lineage(None) if proc::has_ended(tid) => Lineage(Some(Vec::new())),
+            Lineage::Unknown if proc::has_ended(tid) => Lineage::Ended,
             lineage => lineage,
         }
     }
 
-    /// The caller's own process. `None`: the caller cannot be identified, or has ended.
+    /// The caller's own process.
     pub fn process(&self) -> Option<&Process> {
-        self.0.as_ref()?.first()
+        match self {
+            Lineage::Known(processes) => processes.first(),
+            Lineage::Ended | Lineage::Unknown => None,
+        }
     }
 
     /// Whether the caller may *stem from* the process `pid`, which has held a lock from the time `since`, and so may
     /// rely on that lock. That is so if the caller is that holder, or descends from it through a child that the holder
-    /// has started under the lock. A caller that cannot be identified may stem from any holder.
+    /// has started under the lock.
     pub fn may_stem_from(&self, pid: u32, since: Ticks) -> bool {
-        let Some(processes) = &self.0 else { return true };
+        let processes = match self {
+            Lineage::Known(processes) => processes,
+            Lineage::Ended => return false,
+            Lineage::Unknown => return true,
+        };
         // A process that has started after `since` has only reused the holder's id.
         let is_holder = |process: &Process| process.pid == pid && process.started <= since;
         match processes.iter().position(is_holder) {
@@ -59,22 +74,42 @@ impl Lineage {
 
     /// Whether the caller ran under a `keelfs lock` whose lock may have another holder by now. Does not block.
     pub fn has_lost_guard(&self) -> bool {
-        let Some(processes) = &self.0 else { return false };
+        let Lineage::Known(processes) = self else { return false };
         let Some(caller) = processes.first() else { return false };
         let names = [GUARD_NAME.to_bytes(), LOST_GUARD_NAME.to_bytes()];
         let mut guards = processes.iter().filter(|process| names.contains(&process.name.as_bytes()));
 
-        // The lineage may be old, so read the present name of each guard.
-        guards.any(|guard| match proc::living_name(guard.pid) {
-            Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
-            Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
-            // The guard has ended, and another process may have its id. It has either ended normally, or was killed and
-            // no longer protects the lock. A normal end comes only after all other processes with the guard's SID (the
-            // id that setsid(2) assigns) have ended. So the guard was killed if the caller still runs with that SID.
-            // The line `NSsid:` in `/proc` has the caller's present SID.
-            _ => proc::number(caller.pid, "NSsid:") == Some(guard.sid),
+        guards.any(|guard| match GuardState::read(guard) {
+            GuardState::Guarding => false,
+            GuardState::LockLost => true,
+            // A killed guard no longer protects the lock. A guard ends normally only after all other processes with its
+            // SID (the id that setsid(2) assigns). So it was killed if the caller still runs with that SID.
+            GuardState::Ended => present_sid(caller) == Some(guard.sid),
         })
     }
+}
+
+enum GuardState {
+    Guarding,
+    LockLost,
+    /// The guard has ended normally, or was killed.
+    Ended,
+}
+
+impl GuardState {
+    /// A lineage may be old, so this reads the present name of the guard.
+    fn read(guard: &Process) -> GuardState {
+        match proc::living_name(guard.pid) {
+            Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => GuardState::Guarding,
+            Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => GuardState::LockLost,
+            // Any other name is that of a process which has reused the guard's id.
+            Some(_) | None => GuardState::Ended,
+        }
+    }
+}
+
+fn present_sid(process: &Process) -> Option<u32> {
+    proc::number(process.pid, "NSsid:")
 }
 
 #[cfg(test)]

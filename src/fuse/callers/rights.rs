@@ -40,25 +40,32 @@ const CAP_SYS_ADMIN: u64 = 1 << 21;
 ///
 /// This repeats a check that the kernel has already passed. So a caller whose rights are unknown is admitted.
 pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Option<&[u8]>, wanted: u32) -> bool {
-    // Reading the groups takes as long as the rest of a request. They do not matter if the mode grants the access both
-    // to members of the file's group and to others.
-    let grants_if = |is_in_group: bool| file.grants(None, credentials.uid, |_| is_in_group, wanted);
-    if acl.is_none() && grants_if(false) && grants_if(true) {
+    // Reading the groups takes as long as the rest of a request, so avoid it where they cannot matter.
+    if acl.is_none() && mode_grants_in_any_group(file, credentials.uid, wanted) {
         return true;
     }
 
-    let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return true };
+    let Some(thread) = ThreadRights::read_if_own(tid, credentials) else { return true };
     let is_in_group = |gid| gid == credentials.gid || thread.groups.contains(&gid);
     if file.grants(acl, credentials.uid, is_in_group, wanted) {
         return true;
     }
 
-    // `CAP_DAC_READ_SEARCH` is enough to read any inode, and to search a directory. One of the `capabilities` suffices.
+    let capabilities = capabilities_that_grant(file, wanted);
+    thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
+}
+
+/// Whether the file's mode grants this user the permission bits `wanted` both inside and outside the file's group.
+fn mode_grants_in_any_group(file: &Attributes, uid: u32, wanted: u32) -> bool {
+    let grants_to_non_member = file.grants(None, uid, |_| false, wanted);
+    grants_to_non_member && file.grants(None, uid, |_| true, wanted)
+}
+
+/// The capabilities of which any one grants the permission bits `wanted` for this file.
+fn capabilities_that_grant(file: &Attributes, wanted: u32) -> u64 {
     let only_reads = wanted == READ;
     let reads_or_searches_directory = file.kind == FileKind::Directory && wanted & WRITE == 0;
-    let reads_or_searches = only_reads || reads_or_searches_directory;
-    let capabilities = if reads_or_searches { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE };
-    thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
+    if only_reads || reads_or_searches_directory { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE }
 }
 
 /// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel. If
@@ -95,7 +102,7 @@ pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes
 /// bits, although it comes as root. And unlike the other checks, this one does not depend on the file. The capability
 /// counts only in a user namespace in which this machine's root is mapped, and so not in a rootless container.
 pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
-    let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return false };
+    let Some(thread) = ThreadRights::read_if_own(tid, credentials) else { return false };
     let maps_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();
     thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), maps_root)
 }
@@ -109,7 +116,7 @@ pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -
 /// refuses this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
 /// If the caller's rights are unknown, it counts as an administrator if it is root.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
-    match ThreadRights::with_credentials(tid, credentials) {
+    match ThreadRights::read_if_own(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
         None => credentials.uid == 0,
     }
@@ -143,9 +150,9 @@ impl ThreadRights {
         ThreadRights::parse(&status(tid)?)
     }
 
-    /// As [`ThreadRights::read`], but `None` also if the request does not carry the thread's own credentials.
-    fn with_credentials(tid: u32, credentials: Credentials) -> Option<ThreadRights> {
-        ThreadRights::read(tid).filter(|thread| !thread.uses_other_credentials(credentials))
+    /// As [`ThreadRights::read`], but only if the request carries the thread's own credentials.
+    fn read_if_own(tid: u32, credentials: Credentials) -> Option<ThreadRights> {
+        ThreadRights::read(tid).filter(|thread| thread.owns(credentials))
     }
 
     fn parse(status: &str) -> Option<ThreadRights> {
@@ -157,9 +164,9 @@ impl ThreadRights {
         Some(ThreadRights { uid, groups, capabilities })
     }
 
-    /// Whether the request carries the credentials of another user than the thread's, as a request of overlayfs does.
-    fn uses_other_credentials(&self, credentials: Credentials) -> bool {
-        self.uid != credentials.uid
+    /// Whether these credentials are of the thread's own user. Those in a request of overlayfs need not be.
+    fn owns(&self, credentials: Credentials) -> bool {
+        self.uid == credentials.uid
     }
 
     /// Whether the caller has one of the bits in `capability`, and may use it for the file in question.
@@ -173,15 +180,15 @@ impl ThreadRights {
         read_namespace: impl FnOnce() -> Option<UserNamespace>,
         is_valid_in: impl FnOnce(&UserNamespace) -> bool,
     ) -> bool {
-        let acts_as_other_user = self.uses_other_credentials(credentials);
-        if !acts_as_other_user && self.capabilities & capability == 0 {
-            return false;
+        if self.owns(credentials) {
+            let has_bit = self.capabilities & capability != 0;
+            return has_bit && read_namespace().is_some_and(|namespace| is_valid_in(&namespace));
         }
+        // For another user's credentials, `/proc` shows no bits to test. So assume that the root of the namespace has
+        // all, and other users have none.
         let Some(namespace) = read_namespace() else { return false };
-        // A thread with its own credentials has passed the test of the bits above. For another user's credentials,
-        // `/proc` shows no bits to test, so assume that the root of the namespace has all, and other users have none.
-        let is_capable = !acts_as_other_user || namespace.uids.inside(credentials.uid) == Some(0);
-        is_valid_in(&namespace) && is_capable
+        let is_root_there = namespace.uids.inside(credentials.uid) == Some(0);
+        is_valid_in(&namespace) && is_root_there
     }
 }
 
