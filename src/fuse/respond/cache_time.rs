@@ -14,31 +14,27 @@ use crate::kernel_cache::inode::Caller;
 use crate::mounted::Mounted;
 use crate::operations::contents::Reported;
 use crate::operations::xattrs::lists_acl;
-use keelfs_fs::{Answer, Attributes, FileKind, Query};
+use keelfs_fs::{Answer, Attributes, FileKind, Ino, Query};
 use std::time::Duration;
 
 /// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
+/// What the mount knows about the kernel's copy of the attributes in a reply.
+#[derive(PartialEq, Eq)]
+enum KernelCopy {
+    /// The attributes are settled or steady.
+    Current,
+    Uncertain,
+}
+
 impl Mounted {
     /// Decide for how long the kernel may cache the `reported` attributes, which answer `query`. Then call `send` with
     /// that time, to send the reply.
-    pub(super) fn send_with_time(&self, query: &Query, reported: &Reported, send: impl FnOnce(Duration)) {
+    pub(super) fn send_with_cache_time(&self, query: &Query, reported: &Reported, send: impl FnOnce(Duration)) {
         let Reported { attributes, caller } = reported;
         let ino = attributes.ino;
-
-        // After another mount has moved a directory, the kernel may still have to move it in its own cache, or may know
-        // it by several numbers (see `directory_nodes`). The attributes of such a directory are never cached. Every
-        // other inode "has one stable node".
-        let mut kernel_has_them = false;
-        if self.kernel.directory_nodes().has_one_stable_node(ino) {
-            // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before
-            // it asks for the attributes, but not before a lookup. So `settle`, which records this reply, does not
-            // newly mark the attributes as settled in a lookup. It returns whether they are settled.
-            let drops_acls = !matches!(query, Query::Lookup { .. });
-            let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
-            kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
-        }
+        let kernel_copy = self.record_reply(query, attributes, *caller);
 
         // An *alias* is the kernel's number for an inode in a snapshot, or for a directory `.snapshots`. The attributes
         // in a snapshot never change, but those of `.snapshots` can.
@@ -46,12 +42,7 @@ impl Mounted {
             return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
 
-        // For two kinds of inodes, the kernel may not cache the attributes, so that it asks the mount before each use:
-        // * A locked file that is read from cached pages. Only that request lets a read fail once the lock is lost.
-        // * The mount's root, if it *follows* a path of the tree. The request makes the mount check whether another
-        //   directory has taken that path.
-        let is_locked_with_pages = || self.uses_page_cache(ino) && self.locks.is_locked(ino);
-        let may_cache = kernel_has_them && !is_locked_with_pages() && !self.root.is_followed(ino);
+        let may_cache = kernel_copy == KernelCopy::Current && !self.kernel_must_ask_each_time(ino);
 
         // The kernel may cache the attributes only while they are valid in the proxy's cache. `held` blocks
         // invalidations until the reply is sent. Otherwise an invalidation could reach the kernel before the reply, and
@@ -64,16 +55,48 @@ impl Mounted {
         send(time);
     }
 
+    /// Record that a reply has these attributes, and tell whether the kernel has them already.
+    fn record_reply(&self, query: &Query, attributes: &Attributes, caller: Caller) -> KernelCopy {
+        let ino = attributes.ino;
+        // After another mount has moved a directory, the kernel may still have to move it in its own cache, or may know
+        // it by several numbers (see `directory_nodes`). The attributes of such a directory are never cached.
+        let is_moved_directory = !self.kernel.directory_nodes().has_one_stable_node(ino);
+        if is_moved_directory {
+            return KernelCopy::Uncertain;
+        }
+
+        // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before it
+        // asks for the attributes, but not before a lookup. So a lookup does not newly mark the attributes as settled.
+        let drops_acls = !matches!(query, Query::Lookup { .. });
+        let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, caller));
+        if is_settled == Some(true) || self.is_steady(attributes, caller) {
+            KernelCopy::Current
+        } else {
+            KernelCopy::Uncertain
+        }
+    }
+
+    /// Whether the mount needs a request for the attributes before each use of this inode.
+    fn kernel_must_ask_each_time(&self, ino: Ino) -> bool {
+        // Only that request lets a read from cached pages fail once the file's lock is lost.
+        let is_locked_with_pages = self.uses_page_cache(ino) && self.locks.is_locked(ino);
+        // If the mount's root *follows* a path of the tree, the request makes the mount check whether another directory
+        // has taken that path.
+        is_locked_with_pages || self.root.is_followed(ino)
+    }
+
     /// Whether the attributes are steady: the kernel certainly has the newest mode, owner, link count and size. It
     /// decides nothing by the times, so it may then cache the attributes although the times keep changing.
     fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
         let ino = attributes.ino;
-        // In two cases, attributes never count as steady:
-        // * With the option `notify`, the mount repeats the changes of other mounts as system calls, to raise inotify
-        //   events. Those calls change the attributes in the kernel.
-        // * When a file in the page cache changes, the mount must wait for the threads that may be reading its pages.
-        //   It learns of those threads only from their requests for the attributes, which caching would prevent.
-        if self.options.notify || (attributes.kind == FileKind::File && self.uses_page_cache(ino)) {
+        // With the option `notify`, the mount repeats the changes of other mounts as system calls, to raise inotify
+        // events. Those calls change the attributes in the kernel.
+        if self.options.notify {
+            return false;
+        }
+        // When a file in the page cache changes, the mount must wait for the threads that may be reading its pages. It
+        // learns of those threads only from their requests for the attributes, which caching would prevent.
+        if attributes.kind == FileKind::File && self.uses_page_cache(ino) {
             return false;
         }
 

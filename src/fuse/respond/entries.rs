@@ -3,11 +3,12 @@
 use super::replies::Respond;
 use crate::abi::translate::{GENERATION, NO_INODE, file_attr};
 use crate::kernel_cache::directory_nodes::Route;
+use crate::kernel_cache::inode::Caller;
 use crate::mounted::Mounted;
 use crate::operations::contents::Reported;
 use crate::operations::names::Entry;
 use fuser::{Errno, INodeNo, ReplyEntry};
-use keelfs_fs::FileKind;
+use keelfs_fs::{Attributes, FileKind};
 use std::time::Duration;
 
 /// A reply that gives the kernel an inode at a name, as for a lookup or `mkdir`.
@@ -28,27 +29,33 @@ impl Respond for EntryReply {
         // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
         lookup.sent();
 
-        // Choose the number by which the kernel will know the inode. Usually that is the inode's own number.
         let mut attr = file_attr(&attributes);
-        if attributes.ino == mounted.root.ino() {
-            // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
-            attr.ino = INodeNo::ROOT;
-        } else if attributes.kind == FileKind::Directory {
-            // The kernel allows a directory only one name. So when it finds a directory that another mount has moved,
-            // it must move the directory in its cache too, which can fail. In that case the mount gives the directory a
-            // second number, which the kernel takes for a new directory.
-            attr.ino = mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller);
-        }
+        attr.ino = choose_node_id(mounted, &attributes, route, caller);
 
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
-        let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
-        // The reply has two cache times: `name_time` for the name, and `time` for the attributes. `query` is the query
-        // that has returned the attributes. They may be cached only while its answer stays valid in the proxy's cache.
+        let send = |attributes_time| reply.entry_with_ttls(&attributes_time, &name_time, &attr, GENERATION);
+        // `query` has returned the attributes. They may be cached only while its answer stays valid in the proxy's
+        // cache.
         match query {
-            Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
+            Some(query) => mounted.send_with_cache_time(&query, &Reported { attributes, caller }, send),
             // An entry without a query has attributes that the kernel may not cache.
             None => send(Duration::ZERO),
         }
+    }
+}
+
+/// Choose the number by which the kernel will know the inode.
+fn choose_node_id(mounted: &Mounted, attributes: &Attributes, route: Route, caller: Caller) -> INodeNo {
+    if attributes.ino == mounted.root.ino() {
+        // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
+        INodeNo::ROOT
+    } else if attributes.kind == FileKind::Directory {
+        // The kernel allows a directory only one name. So when it finds a directory that another mount has moved, it
+        // must move the directory in its cache too, which can fail. In that case the mount gives the directory a second
+        // number, which the kernel takes for a new directory.
+        mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller)
+    } else {
+        INodeNo(attributes.ino.0)
     }
 }
 

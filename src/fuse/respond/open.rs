@@ -15,12 +15,12 @@ use keelfs_fs::Ino;
 
 /// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). The kernel may send their writes
 /// in parallel, because the cluster orders them.
-const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
+const DIRECT_IO: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 
 impl Mounted {
     /// The handle and the flags for the reply to a program that opens a file with these `open(2)` flags. `open` counts
     /// the file as open, and supplies the handle.
-    pub(super) fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
+    pub(super) fn make_handle(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
         // If the flags say that `execve` opens the file, count it as a running program.
         self.files.handles().begin_run(ino, flags);
         let mut handle = open.into_handle().0;
@@ -28,34 +28,45 @@ impl Mounted {
             handle |= SYNCS;
         }
 
-        // Before Linux 6.6, SQLite can map its `-shm` file only if the file is open without direct IO. An open with one
-        // of these flags is not SQLite's, and keeps direct IO: through the page cache, the kernel would split an
-        // append.
-        let stays_direct = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) != 0;
-        if !stays_direct && self.locks.indexes().needs_page_cache(ino) {
+        if self.may_be_sqlite_index_open(ino, flags) {
             return (FileHandle(handle | READS_PAGES), FopenFlags::empty());
         }
         if !self.options.pages {
-            return (FileHandle(handle), FILE_FLAGS);
+            return (FileHandle(handle), DIRECT_IO);
         }
 
-        // With the option `pages`, read-only handles read from the page cache. The kernel drops a file's cached pages
-        // at each open, unless the reply has `FOPEN_KEEP_CACHE`. Let it keep them if no change has outdated them.
-        let has_current_pages =
-            self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
-        let mut keep_cache = FopenFlags::empty();
-        if has_current_pages == Some(true) {
-            // The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but only for files
-            // that it knows to have cached pages. It learns that when the kernel reads a page, and forgets it at the
-            // file's last close. The kernel does not read the kept pages again, so report a read that has not happened.
-            // Dropping its guard ends that read at once, so the offset 0 has no meaning.
-            drop(self.files.overlay().page_read_arrived(ino, 0));
-            keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
-        }
+        // With the option `pages`, read-only handles read from the page cache.
+        let keep_cache = self.keep_current_pages(ino);
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
             libc::O_RDONLY => (FileHandle(handle | READS_PAGES), keep_cache),
-            _ => (FileHandle(handle), keep_cache | FILE_FLAGS),
+            _ => (FileHandle(handle), keep_cache | DIRECT_IO),
         }
+    }
+
+    /// Whether SQLite may be opening its `-shm` file on a kernel before Linux 6.6, where SQLite can map the file only
+    /// if it is open without direct IO.
+    fn may_be_sqlite_index_open(&self, ino: Ino, flags: i32) -> bool {
+        // An open with one of these flags is not SQLite's, and keeps direct IO: through the page cache, the kernel
+        // would split an append.
+        let has_flags_of_sqlite = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) == 0;
+        has_flags_of_sqlite && self.locks.indexes().needs_page_cache(ino)
+    }
+
+    /// The kernel drops a file's cached pages at each open, unless the reply has `FOPEN_KEEP_CACHE`. Returns that flag
+    /// if the file has pages that no change has outdated, and otherwise no flag.
+    fn keep_current_pages(&self, ino: Ino) -> FopenFlags {
+        let has_current_pages =
+            self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
+        if has_current_pages != Some(true) {
+            return FopenFlags::empty();
+        }
+
+        // The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but only for files that
+        // it knows to have cached pages. It learns that when the kernel reads a page, and forgets it at the file's last
+        // close. The kernel does not read the kept pages again, so report a read that ends at once, at any offset.
+        let pretended_read = self.files.overlay().page_read_arrived(ino, 0);
+        drop(pretended_read);
+        FopenFlags::FOPEN_KEEP_CACHE
     }
 
     /// Whether some handles of this file are opened without direct IO.

@@ -3,8 +3,8 @@
 //! The FUSE library fuser has one type for each kind of reply, each with its own methods. [`Respond`] covers them all,
 //! so that the same code can run any request and send its result.
 //!
-//! A reply with attributes also says for how long the kernel may cache them. `send_with_time` decides that time, and
-//! records it as a *grant*, by which the mount knows that it must invalidate the kernel's cache before a change.
+//! A reply with attributes also says for how long the kernel may cache them. `send_with_cache_time` decides that time,
+//! and records it as a *grant*, by which the mount knows that it must invalidate the kernel's cache before a change.
 
 use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use crate::mounted::Mounted;
@@ -63,14 +63,14 @@ respond!(ReplyEmpty, (), |reply, ()| reply.ok());
 respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
 respond!(ReplyAttr, Reported, |reply, mounted, reported| {
     let query = Query::Attributes { ino: reported.attributes.ino };
-    mounted.send_with_time(&query, &reported, |time| reply.attr(&time, &file_attr(&reported.attributes)))
+    mounted.send_with_cache_time(&query, &reported, |time| reply.attr(&time, &file_attr(&reported.attributes)))
 });
 respond!(ReplyStatx, Reported, |reply, mounted, reported| {
     let query = Query::Attributes { ino: reported.attributes.ino };
-    mounted.send_with_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
+    mounted.send_with_cache_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
 });
 respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid, .. }| {
-    let (handle, reply_flags) = mounted.opened(attributes.ino, flags, open);
+    let (handle, reply_flags) = mounted.make_handle(attributes.ino, flags, open);
     mounted.fencing.note_open(attributes.ino, handle.0, tid, flags);
     reply.opened(handle, reply_flags)
 });
@@ -78,12 +78,7 @@ respond!(ReplyCreate, Created, |reply, mounted, created| {
     // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    // Under the option `pages`, `opened` lets a read-only handle use the page cache. The handle that creates a file
-    // always bypasses that cache, so `opened` is told `O_RDWR` in place of `O_RDONLY`. The program's access mode stays
-    // as it is. Of the other flags, pass those about syncs and direct IO.
-    let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
-    let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
-    let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
+    let (handle, flags) = mounted.make_handle(attributes.ino, flags_of_creating_handle(created.flags), created.open);
     mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
     // The mount has recorded no grant for the new name or its attributes, so the kernel may cache neither.
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
@@ -97,9 +92,20 @@ respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
         reply.locked(start, end, kernel_lock_kind(mode), pid)
     }
 });
-// The used space is what the files hold. The log takes further space on disk, for example for deleted data. That space
-// counts as free, but not as available, until it is reclaimed.
-respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
+respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| send_statfs(reply, capacity, space));
+
+/// The `open(2)` flags by which the mount makes the handle of a new file. The program's access mode stays as it is.
+fn flags_of_creating_handle(flags: i32) -> i32 {
+    // Under the option `pages`, a read-only handle would use the page cache. The handle that creates a file always
+    // bypasses that cache, so `O_RDWR` stands in for `O_RDONLY`.
+    let access = if flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
+    let kept_flags = flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
+    access | kept_flags
+}
+
+/// The used space is what the files hold. The log takes further space on disk, for example for deleted data. That space
+/// counts as free, but not as available, until it is reclaimed.
+fn send_statfs(reply: ReplyStatfs, capacity: Capacity, space: Space) {
     let blocks = |bytes: u64| bytes / u64::from(STATFS_BLOCK_BYTES);
     let used = blocks(space.usage.bytes);
     let free_on_disk = blocks(capacity.free_bytes);
@@ -119,7 +125,7 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let available = free.min(free_on_disk);
     let name_bytes = NAME_BYTES_MAX as u32;
     reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
-});
+}
 
 /// The reply to `setattr`. The kernel may not cache its attributes: the kernel accepts this kind of reply even after an
 /// invalidation that is newer, and would then keep outdated attributes.
