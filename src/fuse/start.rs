@@ -17,7 +17,7 @@ use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
 use crate::mount::table::MountEntry;
-use crate::mount::{self, MountError, kernel, table};
+use crate::mount::{self, MountError, Mounter, kernel, table};
 use crate::mounted::Mounted;
 use crate::operations;
 use crate::outage::Outage;
@@ -87,12 +87,12 @@ impl Unserved {
             tracing::warn!("{warning}");
         }
 
-        // Open `/dev/fuse` before entering the namespace, which may not have that device.
-        let device = mount::device()?;
+        // This may open `/dev/fuse`. Do that before entering the namespace, which may not have that device.
+        let mounter = Mounter::for_this_user()?;
         let made = namespace.run(|| {
             let path = mount::canonical(at)?;
-            mount::clear(&path)?;
-            let requests = mount::mount(&path, &options, device)?;
+            mount::prepare_point(&path)?;
+            let requests = mounter.mount(&path, &options)?;
             let entry = table::mounted_at(&path);
             Ok(NewMount { requests, entry, path })
         });
@@ -148,7 +148,7 @@ impl Unserved {
 
         let root = Arc::new(Root::new(root, mount::root::names(path)));
         let kernel = KernelCache::new(clone_device()?, self.device_numbers, &root, &self.options);
-        let mounted = Arc::new(self.shared_state(proxy, runtime, root, kernel));
+        let mounted = Arc::new(self.new_shared_state(proxy, runtime, root, kernel));
         let profile = MountProfile { release: env!("CARGO_PKG_VERSION").into(), options: self.options.summary() };
         mounted.proxy.register_mount(profile);
 
@@ -183,7 +183,7 @@ impl Unserved {
         Ok(mount)
     }
 
-    fn shared_state(
+    fn new_shared_state(
         &self,
         proxy: Proxy,
         runtime: tokio::runtime::Handle,
@@ -246,24 +246,30 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
 
-    // The value of the option `write_behind` is a `lifetime`: how long the cluster waits for this mount if the mount
-    // falls silent while it has delegations. After that time, the mount's queued changes may be lost. `losses` records
-    // which programs have queued changes, and so which programs such a loss affects.
-    if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
-        let inodes = mounted.kernel.inodes().clone();
-        let overlay = mounted.files.overlay().clone();
-        // The changes of a file with pages in the kernel's page cache must not be queued. Only the file's version tells
-        // which pages are current, and a queued change has no version yet.
-        let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
-        proxy.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
-        // If the queue is lost, only the programs that `losses` names get errors.
-        proxy.tell_programs_apart(losses);
-    }
+    configure_write_behind(mounted);
 
     // `Nearest` reads use the possibly old state of the nearest node, but must see the mount's own changes.
     if options.freshness == Freshness::Nearest {
         proxy.peek_own_changes();
     }
+}
+
+/// Turn on the proxy's queue of write-behind, if the mount has that option.
+fn configure_write_behind(mounted: &Mounted) {
+    let Mounted { proxy, options, .. } = mounted;
+    // How long the cluster waits for this mount if the mount falls silent while it has delegations. After that time,
+    // the mount's queued changes may be lost.
+    let Some(lifetime) = options.write_behind else { return };
+    // The record of which programs have queued changes. If the queue is lost, only those programs get errors.
+    let Some(losses) = mounted.fencing.losses().cloned() else { return };
+
+    let inodes = mounted.kernel.inodes().clone();
+    let overlay = mounted.files.overlay().clone();
+    // The changes of a file with pages in the kernel's page cache must not be queued. Only the file's version tells
+    // which pages are current, and a queued change has no version yet.
+    let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
+    proxy.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
+    proxy.tell_programs_apart(losses);
 }
 
 /// A callback that the proxy calls with the objects that a change touches (`None`: everything). It passes them on to

@@ -22,17 +22,29 @@ use std::process::{Command, Stdio};
 const SUBTYPE: &str = "keelfs";
 const SELINUX: &str = "/sys/fs/selinux/enforce";
 
-/// Open `/dev/fuse` if this process runs as root. `None` for other users, who get the open device from `fusermount3`.
-pub fn device() -> Result<Option<File>, MountError> {
-    if rustix::process::geteuid().is_root() { open_device().map(Some) } else { Ok(None) }
+/// Who makes the mount.
+pub enum Mounter {
+    /// This process runs as root, and has opened the device itself.
+    Root { device: File },
+    /// `fusermount3` mounts for this user, and returns the open device.
+    Fusermount,
 }
 
-/// Mount at a canonical path. `device` is the result of [`device`]. Returns the device that delivers the kernel's
-/// requests.
-pub fn mount(path: &Path, options: &MountOptions, device: Option<File>) -> Result<OwnedFd, MountError> {
-    match device {
-        Some(device) => mount_as_root(path, options, device),
-        None => mount_as_user(path, options),
+impl Mounter {
+    pub fn for_this_user() -> Result<Mounter, MountError> {
+        if rustix::process::geteuid().is_root() {
+            Ok(Mounter::Root { device: open_device()? })
+        } else {
+            Ok(Mounter::Fusermount)
+        }
+    }
+
+    /// Mount at a canonical path. Returns the device that delivers the kernel's requests.
+    pub fn mount(self, path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
+        match self {
+            Mounter::Root { device } => mount_as_root(path, options, device),
+            Mounter::Fusermount => mount_as_user(path, options),
+        }
     }
 }
 

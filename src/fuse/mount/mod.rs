@@ -16,8 +16,8 @@ mod point;
 pub mod root;
 pub mod table;
 
-pub use attach::{device, mount};
+pub use attach::Mounter;
 pub use detach::{Unmount, try_unmount, unmount};
 pub use error::{MountError, refused, warn_without_effect};
 pub use flags::{flags_of, remount};
-pub use point::{canonical, clear};
+pub use point::{canonical, prepare_point};

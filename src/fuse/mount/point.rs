@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long an existing mount may take to respond.
 const PROBE_TIME: Duration = Duration::from_secs(5);
 /// Mounts can be stacked on one path. At most this many dead ones are removed from it. If yet another one is left, the
-/// final check of [`clear`], that the path is a directory, fails on it.
+/// final check of [`prepare_point`], that the path is a directory, fails on it.
 const DEAD_MOUNTS_MAX: usize = 16;
 
 /// The path as it is in the kernel's table: absolute, and without symbolic links. A dead mount fails every access, so
@@ -42,30 +42,33 @@ fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
 
 /// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a
 /// dead mount of another file system. A live mount of another file system counts as an ordinary directory.
-pub fn clear(path: &Path) -> Result<(), MountError> {
-    let already_mounted = || MountError::Mounted { path: path.display().to_string() };
+pub fn prepare_point(path: &Path) -> Result<(), MountError> {
+    remove_dead_mounts(path)?;
+    // If an automounter waits there, the check would block until the mount exists, which this process is about to make.
+    if is_automounted(path) { Ok(()) } else { check_is_directory(path) }
+}
+
+fn remove_dead_mounts(path: &Path) -> Result<(), MountError> {
     for _ in 0..DEAD_MOUNTS_MAX {
         let Some(entry) = mounted_at(path) else { break };
-        let is_ours = entry.is_ours();
-        match probe(path) {
-            Ok(()) if is_ours => return Err(already_mounted()),
-            Ok(()) => break,
-            Err(error) if is_ours && error.raw_os_error() == Some(libc::ENOTCONN) => {
-                tracing::info!("removing a dead keelfs mount at {}", path.display());
-                detach(path)
-                    .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
-            }
-            // The mount is slow or fails in another way, so its process may be alive.
-            Err(_) if is_ours => return Err(already_mounted()),
-            Err(error) => return Err(MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() }),
+        let response = probe(path);
+        if !entry.is_ours() {
+            return response
+                .map_err(|error| MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() });
         }
-    }
 
-    // The path must be a directory. If an automounter waits there, skip that check: it would block until the mount
-    // exists, which this process is about to make.
-    if is_automounted(path) {
-        return Ok(());
+        // If the mount is only slow, or fails in another way, its process may be alive.
+        let is_dead = response.is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN));
+        if !is_dead {
+            return Err(MountError::Mounted { path: path.display().to_string() });
+        }
+        tracing::info!("removing a dead keelfs mount at {}", path.display());
+        detach(path).map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
     }
+    Ok(())
+}
+
+fn check_is_directory(path: &Path) -> Result<(), MountError> {
     match path.metadata() {
         Ok(metadata) if metadata.is_dir() => Ok(()),
         Ok(_) => Err(no_directory(path, &"it is not a directory")),
@@ -93,10 +96,10 @@ mod tests {
     #[test]
     fn mounts_of_other_file_systems_and_missing_directories_are_not_changed() {
         let before = table::mounts();
-        clear(Path::new("/proc")).unwrap();
+        prepare_point(Path::new("/proc")).unwrap();
         assert_eq!(table::mounts(), before);
         let missing = canonical(Path::new("/nowhere/at/all")).unwrap_err();
         assert!(missing.to_string().contains("mkdir -p /nowhere/at/all"), "{missing}");
-        assert!(clear(Path::new("/proc/version")).unwrap_err().to_string().contains("not a directory"));
+        assert!(prepare_point(Path::new("/proc/version")).unwrap_err().to_string().contains("not a directory"));
     }
 }

@@ -57,25 +57,37 @@ pub fn split(text: &str) -> Vec<String> {
     text.split(at_comma).filter(|option| !option.is_empty()).map(str::to_owned).collect()
 }
 
+/// Whether the options have `dirsync`, or a `sync` that no later `async` cancels.
+fn asks_for_sync(options: &[impl AsRef<str>]) -> bool {
+    let options = || options.iter().map(AsRef::as_ref);
+    let last_choice = options().rfind(|option| matches!(*option, "sync" | "async"));
+    last_choice == Some("sync") || options().any(|option| option == "dirsync")
+}
+
+/// The order in which options are applied. Later ones override earlier ones.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Allow,
+    Other,
+}
+
 impl MountOptions {
     /// Apply options, of which a later one overrides an earlier one. The options `allow_*` are an exception, because
     /// mount(8) may change the order: `nosuid` and `nodev` override `allow_suid` and `allow_dev` wherever they stand.
     /// `noallow_other` overrides `allow_other` in the same way.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
-        // `write-behind` contradicts `sync` and `dirsync`, so look for these before they are dropped as ignored. A
-        // later `async` cancels `sync`. A missing option has the position `None`, which is less than any other.
-        let last = |name| options.iter().rposition(|option| option.as_ref() == name);
-        let is_synchronous = last("sync") > last("async") || last("dirsync").is_some();
+        // `write-behind` contradicts `sync` and `dirsync`, so look for these before they are dropped as ignored.
+        let is_synchronous = asks_for_sync(options);
 
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
-        // Move the `allow_` options to the front, so that the others override them: their key is `false`, which sorts
-        // before `true`. The sort is stable, so the order is otherwise kept.
-        options.sort_by_key(|option| !option.starts_with("allow_"));
+        // The sort is stable, so options of one rank keep their order.
+        options.sort_by_key(|option| if option.starts_with("allow_") { Rank::Allow } else { Rank::Other });
         for option in options {
             self.set(option)?;
         }
 
-        if self.write_behind.is_some() && (is_synchronous || self.freshness != Freshness::Linearizable) {
+        let forbids_write_behind = is_synchronous || self.freshness != Freshness::Linearizable;
+        if self.write_behind.is_some() && forbids_write_behind {
             return Err(BadOption::Value {
                 option: "write-behind".into(),
                 expected: "consistency=strict, and neither sync nor dirsync",
@@ -98,21 +110,19 @@ impl MountOptions {
             self.without_effect.push((option.to_owned(), why));
             return Ok(());
         }
-        let is_flag = self.set_flag(option);
-        if is_flag {
-            return Ok(());
-        }
-
-        // An option that lacks its value gets the empty one, so that the error says which value is expected.
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        self.set_value(name, value).map_err(|error| match error {
-            ValueError::Expected(expected) => BadOption::Value { option: option.to_owned(), expected },
-            ValueError::UnknownOption => BadOption::Unknown { option: option.to_owned() },
+        let applied = self.set_flag(option).or_else(|_| {
+            // An option that lacks its value gets the empty one, so that the error says which value is expected.
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            self.set_value(name, value)
+        });
+        applied.map_err(|error| match error {
+            SetError::Expected(expected) => BadOption::Value { option: option.to_owned(), expected },
+            SetError::UnknownOption => BadOption::Unknown { option: option.to_owned() },
         })
     }
 
-    /// Apply an option without a value. `false`: there is no such option.
-    fn set_flag(&mut self, option: &str) -> bool {
+    /// Apply an option without a value.
+    fn set_flag(&mut self, option: &str) -> Result<(), SetError> {
         match option {
             "ro" | "rw" => self.read_only = option == "ro",
             "allow_other" => self.allow_other = true,
@@ -132,14 +142,14 @@ impl MountOptions {
             "bg" | "fg" => self.retry.background = Some(option == "bg"),
             "_netdev" => self.retry.at_boot = true,
             "nofail" => self.retry.may_be_missing = true,
-            _ => return false,
+            _ => return Err(SetError::UnknownOption),
         }
-        true
+        Ok(())
     }
 
     /// Apply the option `name=value`.
-    fn set_value(&mut self, name: &str, value: &str) -> Result<(), ValueError> {
-        use ValueError::Expected;
+    fn set_value(&mut self, name: &str, value: &str) -> Result<(), SetError> {
+        use SetError::Expected;
         match (name, value) {
             ("timeout", _) => {
                 self.timeout = timeout(value).ok_or(Expected("a time from 1s to 1h, as in timeout=30s"))?
@@ -183,14 +193,14 @@ impl MountOptions {
             ("fsname", _) => self.source = value.to_owned(),
             ("context" | "fscontext" | "defcontext" | "rootcontext", "") => return Err(Expected("an SELinux label")),
             ("context" | "fscontext" | "defcontext" | "rootcontext", _) => self.labels.push(format!("{name}={value}")),
-            _ => return Err(ValueError::UnknownOption),
+            _ => return Err(SetError::UnknownOption),
         }
         Ok(())
     }
 }
 
-/// Why [`MountOptions::set_value`] has failed.
-enum ValueError {
+/// Why an option could not be applied.
+enum SetError {
     UnknownOption,
     /// The value is invalid. The text describes a valid one.
     Expected(&'static str),
