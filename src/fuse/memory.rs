@@ -47,6 +47,11 @@ struct LimitState {
     adjusted: Instant,
 }
 
+enum Adjustment {
+    Shrink,
+    Grow,
+}
+
 impl MemoryLimit {
     pub fn new(cache_bytes_max: u64) -> MemoryLimit {
         let now = Instant::now();
@@ -66,28 +71,39 @@ impl MemoryLimit {
         state.measured = now;
 
         let process_limit = self.process_bytes_max(mounted);
-        let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > process_limit;
-        let may_grow = state.cache_bytes < self.cache_bytes_max && now >= state.adjusted + REVIEW_INTERVAL;
-        if !must_shrink && !may_grow {
-            return;
-        }
+        let Some(adjustment) = self.due_adjustment(&state, process_limit, now) else { return };
 
         // Return the free pages before measuring again, so that they do not count against the cache.
         return_free_pages();
         let fitting = self.fitting_cache_bytes(state.cache_bytes, process_limit);
-        if must_shrink {
-            // Shrink by one step even if returning the pages was enough. Programs that keep reading would make the
-            // mount take those pages again at once, and reach the limit again and again.
-            let one_step_smaller = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
-            state.cache_bytes = fitting.min(one_step_smaller).max(self.cache_bytes_min());
-            mounted.proxy.resize_cache(state.cache_bytes);
-            // Also return the pages of the answers that the cache has just evicted.
-            return_free_pages();
-        } else {
-            state.cache_bytes = fitting.max(state.cache_bytes).min(self.cache_bytes_max);
-            mounted.proxy.resize_cache(state.cache_bytes);
+        match adjustment {
+            Adjustment::Shrink => {
+                // Shrink by one step even if returning the pages was enough. Programs that keep reading would make the
+                // mount take those pages again at once, and reach the limit again and again.
+                let one_step_smaller = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
+                state.cache_bytes = fitting.min(one_step_smaller).max(self.cache_bytes_min());
+                mounted.proxy.resize_cache(state.cache_bytes);
+                // Also return the pages of the answers that the cache has just evicted.
+                return_free_pages();
+            }
+            Adjustment::Grow => {
+                state.cache_bytes = fitting.max(state.cache_bytes).min(self.cache_bytes_max);
+                mounted.proxy.resize_cache(state.cache_bytes);
+            }
         }
         state.adjusted = now;
+    }
+
+    fn due_adjustment(&self, state: &LimitState, process_limit: u64, now: Instant) -> Option<Adjustment> {
+        let can_shrink = state.cache_bytes > self.cache_bytes_min();
+        let can_grow = state.cache_bytes < self.cache_bytes_max;
+        if can_shrink && resident_bytes() > process_limit {
+            Some(Adjustment::Shrink)
+        } else if can_grow && now >= state.adjusted + REVIEW_INTERVAL {
+            Some(Adjustment::Grow)
+        } else {
+            None
+        }
     }
 
     /// The most memory that the process may have.

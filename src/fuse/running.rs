@@ -38,11 +38,23 @@ impl MountedAt {
     }
 }
 
+enum Status {
+    Serving,
+    /// The event loops have ended normally, because somebody has unmounted.
+    Unmounted,
+    Failed(String),
+}
+
+impl Status {
+    fn has_ended(&self) -> bool {
+        !matches!(self, Status::Serving)
+    }
+}
+
 /// A mounted tree. Dropping it unmounts.
 pub struct Mount {
     at: MountedAt,
-    /// How the mount ended; `None` while it lives.
-    end: watch::Receiver<Option<Result<(), String>>>,
+    status: watch::Receiver<Status>,
     activity: Arc<Activity>,
     fences: Fences,
 }
@@ -54,12 +66,15 @@ impl Mount {
         event_loops: fuser::Session<Adapter>,
         mounted: &Arc<Mounted>,
     ) -> std::io::Result<Mount> {
-        let (ended, end) = watch::channel(None);
+        let (status_sender, status) = watch::channel(Status::Serving);
         std::thread::Builder::new().name("fuse".into()).spawn(move || {
-            let outcome = event_loops.run().map_err(|error| error.to_string());
-            ended.send_replace(Some(outcome));
+            let end = match event_loops.run() {
+                Ok(()) => Status::Unmounted,
+                Err(error) => Status::Failed(error.to_string()),
+            };
+            status_sender.send_replace(end);
         })?;
-        Ok(Mount { at, end, activity: mounted.activity.clone(), fences: Fences(Arc::downgrade(mounted)) })
+        Ok(Mount { at, status, activity: mounted.activity.clone(), fences: Fences(Arc::downgrade(mounted)) })
     }
 
     /// The canonical path of the mount point.
@@ -78,11 +93,11 @@ impl Mount {
 
     /// Wait until the mount has ended, whoever unmounted it. An error means that it ended by a failure.
     pub fn ended(&self) -> impl Future<Output = Result<(), String>> + use<> {
-        let mut end = self.end.clone();
+        let mut status = self.status.clone();
         async move {
-            match end.wait_for(|end| end.is_some()).await {
-                // `end` is `Some` here.
-                Ok(end) => end.clone().unwrap_or(Ok(())),
+            match status.wait_for(Status::has_ended).await.as_deref() {
+                Ok(Status::Failed(why)) => Err(why.clone()),
+                Ok(_) => Ok(()),
                 Err(_) => Err("its thread has panicked".to_owned()),
             }
         }
@@ -96,13 +111,15 @@ impl Mount {
     pub fn unmount(self) -> Result<(), MountError> {
         self.detach()?;
         let until = Instant::now() + UNMOUNT_TIME;
-        while self.end.borrow().is_none() && Instant::now() < until {
+        while !self.status.borrow().has_ended() && Instant::now() < until {
             std::thread::sleep(UNMOUNT_POLL);
         }
-        match &*self.end.borrow() {
-            Some(Err(why)) => tracing::warn!("the mount at {} ended with an error: {why}", self.path().display()),
-            Some(Ok(())) => {}
-            None => tracing::warn!("{} is unmounted, but processes still use the mount", self.path().display()),
+        match &*self.status.borrow() {
+            Status::Failed(why) => tracing::warn!("the mount at {} ended with an error: {why}", self.path().display()),
+            Status::Unmounted => {}
+            Status::Serving => {
+                tracing::warn!("{} is unmounted, but processes still use the mount", self.path().display())
+            }
         }
         Ok(())
     }
@@ -114,10 +131,10 @@ impl Mount {
 
     /// Unmount, unless the mount has ended already. Does not wait for the end.
     fn detach(&self) -> Result<(), MountError> {
-        // A normal end means that somebody has unmounted already, which frees the device number. The kernel assigns the
-        // lowest free number, so a new mount at this path may have the same one, and would be mistaken for this mount.
-        // After an end by a failure, the dead mount may still be in the kernel's table, and must be removed.
-        if matches!(*self.end.borrow(), Some(Ok(()))) {
+        // An unmount frees the device number. The kernel assigns the lowest free number, so a new mount at this path
+        // may have the same one, and would be mistaken for this mount. After a failure, however, the dead mount may
+        // still be in the kernel's table, and must be removed.
+        if matches!(*self.status.borrow(), Status::Unmounted) {
             return Ok(());
         }
         self.at.unmount()
