@@ -24,12 +24,12 @@ struct LastBarrier {
 }
 
 impl Barrier {
-    /// Call this for each command that the leader stamps, with the stamp's time. Two commands set a barrier:
-    /// `EndSession`, which takes the locks of an expired session, and `Barrier`, by which a client asks for one.
-    pub fn note(&self, term: u64, command: &Command, time: ClusterTime) {
+    /// Raise the barrier to `time`, the stamp of this command, if the command sets one. Two commands do: `EndSession`,
+    /// which takes the locks of an expired session, and `Barrier`, by which a client asks for one.
+    pub fn raise_for(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
-            // Commands are stamped concurrently, so an earlier barrier may be noted after a later one.
+            // Commands are stamped concurrently, so an earlier barrier may arrive here after a later one.
             *last = last.max(Some(LastBarrier { term, time }));
         }
     }
@@ -58,8 +58,8 @@ mod tests {
         let (barrier, time) = (Barrier::default(), |seconds: u64| ClusterTime(seconds * 1_000_000_000));
         let oldest = |term, applied| (0..100).find(|heard| barrier.admits(term, time(applied), time(*heard)));
         assert_eq!([oldest(1, 3), oldest(1, 9), oldest(1, 20)], [3, 3, 10].map(Some));
-        barrier.note(1, &Command::Barrier, time(21));
-        barrier.note(1, &Command::CloseSession, time(22));
+        barrier.raise_for(1, &Command::Barrier, time(21));
+        barrier.raise_for(1, &Command::CloseSession, time(22));
         assert_eq!([oldest(1, 23), oldest(2, 24), oldest(2, 25)], [21, 24, 24].map(Some));
     }
 }

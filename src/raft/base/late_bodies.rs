@@ -26,7 +26,7 @@ struct LateBody {
 
 impl LateBodies {
     /// Keep the body of a request that was refused as late.
-    pub fn keep(&self, request: &Request, body: Bytes) {
+    pub fn insert(&self, request: &Request, body: Bytes) {
         if body.is_empty() {
             return;
         }
@@ -38,7 +38,7 @@ impl LateBodies {
     }
 
     /// Remove and return the body that was kept for this request. `None`: there is none of the right length.
-    pub fn take(&self, request: &Request) -> Option<Bytes> {
+    pub fn remove(&self, request: &Request) -> Option<Bytes> {
         let mut all = self.0.lock();
         let is_of_request = |kept: &LateBody| kept.session == request.session && kept.sequence == request.sequence;
         let position = all.iter().position(is_of_request)?;

@@ -23,7 +23,7 @@ pub struct Published {
     state: ArcSwap<State>,
     /// The index of the last entry in `state`. Tasks that wait for a newer state subscribe to it.
     applied: watch::Sender<LogIndex>,
-    stamped: Mutex<Option<LastStamp>>,
+    last_stamp: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
 }
@@ -53,7 +53,7 @@ impl Published {
             history: History::new(applied),
             state: ArcSwap::from_pointee(state),
             applied: watch::Sender::new(applied),
-            stamped: Mutex::default(),
+            last_stamp: Mutex::default(),
             hashes,
         }
     }
@@ -91,14 +91,14 @@ impl Published {
     }
 
     /// The last stamp that was applied. `None`: there is none yet.
-    pub fn stamped(&self) -> Option<LastStamp> {
-        *self.stamped.lock()
+    pub fn last_stamp(&self) -> Option<LastStamp> {
+        *self.last_stamp.lock()
     }
 
     /// Record the stamp of an entry. Call this before publishing the state that results from the entry, so that a task
     /// that has waited for the entry finds no older stamp.
-    pub fn note_stamp(&self, stamped: LastStamp) {
-        *self.stamped.lock() = Some(stamped);
+    pub fn set_last_stamp(&self, stamp: LastStamp) {
+        *self.last_stamp.lock() = Some(stamp);
     }
 
     /// The state's hash after entry `index`, if that is one of the last applied entries.

@@ -5,7 +5,7 @@
 //!
 //! * A follower whose disk hangs refuses heartbeats, so that the leader does not count it as healthy. A leader whose
 //!   disk hangs hands the leadership to another node.
-//! * A node whose disk is slow waits longer before it begins another election ([`Syncs::note_vote`]).
+//! * A node whose disk is slow waits longer before it begins another election ([`Syncs::delay_next_election`]).
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -23,8 +23,8 @@ struct SyncStatus {
     unsynced_bytes: usize,
     /// Since when appends have waited without any of them completing. `None`: no append waits.
     stalled_since: Option<Instant>,
-    /// The time until which this node begins no election (see [`Syncs::note_vote`]). `None`: it has saved no vote since
-    /// its start.
+    /// The time until which this node begins no election ([`Syncs::delay_next_election`]). `None`: it has saved no
+    /// vote since its start.
     election_end: Option<Instant>,
 }
 
@@ -51,13 +51,13 @@ impl Syncs {
         self.0.lock().stalled_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Note that saving a vote has taken `sync_time`.
+    /// Put off this node's next election, after saving a vote has taken `sync_time`.
     ///
     /// An election takes three such syncs in a row: the candidate saves its vote, the voters save theirs, and the
     /// winner saves that it has won. On slow disks, that may be longer than the election timeout. Each timeout would
     /// then begin a new election, and end the previous one before it has a winner. So this node begins no election for
     /// three times `sync_time`, but for at most [`HUNG_TIME`].
-    pub fn note_vote(&self, sync_time: Duration) {
+    pub fn delay_next_election(&self, sync_time: Duration) {
         self.0.lock().election_end = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
     }
 

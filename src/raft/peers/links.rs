@@ -119,8 +119,8 @@ impl Peers {
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await
     }
 
-    /// Note that a message of a leader has arrived. The sender may be a former leader.
-    pub fn note_leader_message(&self) {
+    /// Record that a message of a leader has arrived. The sender may be a former leader.
+    pub fn record_leader_message(&self) {
         *self.leader_heard.lock() = Some(Instant::now());
     }
 
