@@ -40,13 +40,13 @@ impl Leases {
         let mut table = self.table.lock();
         let announced = table.announce(committed.index, Instant::now());
         // The announced entry has the term of `committed` if it is that very entry, or belongs to the leader's term.
-        let is_term_known = announced >= committed.index || announced >= table.touches.term_began;
+        let is_term_known = announced >= committed.index || announced >= table.touches.first_of_term;
         is_term_known.then(|| LogId::new(committed.leader_id, announced))
     }
 
-    /// Note that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
+    /// Record that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
     /// them.
-    pub fn note_told(&self, node: NodeId, index: u64) {
+    pub fn mark_told(&self, node: NodeId, index: u64) {
         self.table.lock().mark_told(node, index);
     }
 
@@ -80,17 +80,17 @@ impl Leases {
     /// The index that a node must have applied to answer a read: nobody has seen a later entry. `None`: this node is
     /// not a trusted leader, or leases are not enabled, so a majority must confirm the index.
     pub fn read_index(&self) -> Option<LogIndex> {
-        if !self.is_enabled() || self.trust.leading().is_none() {
+        if !self.is_enabled() || self.trust.promise().is_none() {
             return None;
         }
         Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 
-    /// As the leader, note how far `node` has heard the entries. The `report` has come with the node's response to an
+    /// As the leader, record how far `node` has heard the entries. The `report` has come with the node's response to an
     /// append. A report of another term is ignored, because it is about the entries of another leader.
-    pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
+    pub fn record_report(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
-            self.table.lock().holders.hear(HolderId { node, run: report.run }, report.heard);
+            self.table.lock().holders.record_heard(HolderId { node, run: report.run }, report.heard);
             self.wake_waiters();
         }
     }

@@ -22,11 +22,17 @@ use std::time::Instant;
 /// What one entry touches.
 pub struct Touched {
     pub index: u64,
-    /// The inodes and names that the entry touches. `None`: it may touch anything.
-    pub objects: Option<Vec<Object>>,
+    pub objects: TouchedObjects,
     /// The client's request in the entry. It is set only if `objects` follow from the command alone, and do not depend
     /// on the state. The client that sent the command can then work out the objects itself, and need not be told.
     pub request: Option<RequestId>,
+}
+
+/// The inodes and names that an entry touches.
+pub enum TouchedObjects {
+    Listed(Vec<Object>),
+    /// The objects are unknown, or too many to list.
+    Anything,
 }
 
 /// Identifies the request of a client.
@@ -38,7 +44,7 @@ pub struct RequestId {
 
 impl Touched {
     pub fn anything(index: u64) -> Touched {
-        Touched { index, objects: None, request: None }
+        Touched { index, objects: TouchedObjects::Anything, request: None }
     }
 }
 
@@ -80,7 +86,7 @@ impl Clients {
         }
     }
 
-    /// Note the client's session. From the request `first` on, the client drops by itself what its commands touch.
+    /// Record the client's session. From the request `first` on, the client drops by itself what its commands touch.
     pub fn name_session(&mut self, client: u64, first: RequestId) {
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.first_own = Some(first);
@@ -127,8 +133,8 @@ impl Clients {
         first_unconfirmed.map(|entry| entry.index.saturating_sub(1)).min()
     }
 
-    /// Note that the client has dropped what the entries up to `dropped` touch. The confirmation counts only as far as
-    /// the client was asked to drop, because a truncation of the log may have given later indexes to other entries.
+    /// Record that the client has dropped what the entries up to `dropped` touch. That counts only as far as the
+    /// client was asked to drop, because a truncation of the log may have given later indexes to other entries.
     pub fn confirm_dropped(&mut self, client: u64, dropped: u64, now: Instant) {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
@@ -152,7 +158,7 @@ impl Clients {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
             self.leases.insert(client, ClientLease { dropped: received, sent: received, until, first_own: None });
-            return Invalidation { through: received, objects: None };
+            return drop_everything(received);
         };
         lease.until = lease.until.max(until);
         // The response covers all pending entries. If there are none, it covers what the client has confirmed already.
@@ -160,7 +166,7 @@ impl Clients {
         // The client's own commands are left out. For its own write, a client drops only the written range. But a
         // response can name only the whole inode, which would make the client drop all cached contents of the file.
         let of_others = pending_after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
-        Invalidation { through: lease.sent, objects: objects_of(of_others) }
+        drop_touched(of_others, lease.sent)
     }
 
     /// Forget the entries after `last`, which the log has removed. Other entries will get their indexes, and no client
@@ -186,16 +192,24 @@ impl Clients {
     }
 }
 
-/// The objects that these entries touch. `None`: they may touch anything, or too many objects to list.
-fn objects_of<'a>(entries: impl Iterator<Item = &'a Touched>) -> Option<Vec<Object>> {
+/// Tells a client to drop its whole cache, which covers the entries up to `through`.
+pub(super) fn drop_everything(through: u64) -> Invalidation {
+    Invalidation { through, objects: None }
+}
+
+/// Tells a client to drop what these entries touch, or everything if that cannot be listed.
+fn drop_touched<'a>(entries: impl Iterator<Item = &'a Touched>, through: u64) -> Invalidation {
     let mut objects = Vec::new();
     for entry in entries {
-        objects.extend_from_slice(entry.objects.as_ref()?);
+        match &entry.objects {
+            TouchedObjects::Listed(listed) => objects.extend_from_slice(listed),
+            TouchedObjects::Anything => return drop_everything(through),
+        }
         if objects.len() > OBJECTS_MAX {
-            return None;
+            return drop_everything(through);
         }
     }
-    Some(objects)
+    Invalidation { through, objects: Some(objects) }
 }
 
 /// The pending entries after `index`.

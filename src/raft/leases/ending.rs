@@ -27,7 +27,7 @@ impl Leases {
             .await;
         }
         // A leader does not vote while its promises last. They have ended, so it may now vote for its successor.
-        self.trust.hand_over(leader);
+        self.trust.record_hand_over(leader);
     }
 
     /// Before this node stops, refuse its clients' renewals, which makes them drop their caches. Returns when each

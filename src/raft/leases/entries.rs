@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const CARRY_TIME: Duration = Duration::from_millis(1);
 
 impl Leases {
-    /// Note entries that the log is about to write.
+    /// Add and examine entries that the log is about to write.
     pub fn receive(&self, entries: &[Entry]) {
         {
             let mut table = self.table.lock();
@@ -37,15 +37,15 @@ impl Leases {
         self.examine();
     }
 
-    /// Note that the log was truncated after `last`. Other entries will get the later indexes.
+    /// Forget the entries after `last`, which the log removes. Other entries will get their indexes.
     pub fn truncate(&self, last: Option<EntryId>) {
         let mut table = self.table.lock();
         table.touches.truncate(last);
         table.clients.truncate(last.map_or(0, |id| id.index));
     }
 
-    /// Note that this node's state was replaced with a Raft snapshot whose last entry is `last`.
-    pub fn replace(&self, last: EntryId) {
+    /// Forget the entries up to `last`, because a Raft snapshot that ends with `last` has replaced this node's state.
+    pub fn skip_to_snapshot(&self, last: EntryId) {
         {
             let mut table = self.table.lock();
             // If the Raft snapshot covers entries that this node has not examined, they may have touched anything. So
@@ -53,13 +53,13 @@ impl Leases {
             if table.touches.examined() < last.index {
                 table.clients.add(vec![Touched::anything(last.index)], Instant::now());
             }
-            table.touches.replace(last);
+            table.touches.skip_to_snapshot(last);
         }
         self.examine();
     }
 
-    /// Note that a new state was published.
-    pub fn apply(&self) {
+    /// Forget the entries that a newly published state contains, and examine those that have waited for that state.
+    pub fn forget_applied(&self) {
         {
             let mut table = self.table.lock();
             table.touches.forget_applied(self.published.applied().0);
@@ -80,9 +80,8 @@ impl Leases {
             let now = Instant::now();
             let touched = table.touches.examine(&self.published.state());
             table.clients.add(touched, now);
-            // `is_waiting`: what the next entry touches depends on the state before it, which `run_previews` computes.
-            // That work is needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
-            if table.touches.is_waiting() && table.clients.any_has_lease(now) {
+            // A preview is needed only for clients with a lease: without them, an entry is heard as soon as it arrives.
+            if table.touches.needs_preview() && table.clients.any_has_lease(now) {
                 self.preview_wanted.notify_one();
             }
         }
@@ -104,7 +103,7 @@ impl Leases {
         loop {
             let Some(mut preview) = self.table.lock().touches.next_preview(&self.published.state()) else { return };
             preview.apply();
-            self.table.lock().touches.keep_preview(preview);
+            self.table.lock().touches.store_preview(preview);
             self.examine();
         }
     }

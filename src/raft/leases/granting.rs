@@ -9,10 +9,10 @@
 //! of the full [`LEASE_TIME`].
 
 use super::Leases;
-use super::clients::RequestId;
+use super::clients::{RequestId, drop_everything};
 use super::holders::HolderId;
 use super::table::LeaseTable;
-use super::trust::Leading;
+use super::trust::Promise;
 use crate::peers::messages::{LeaseAnswer, LeaseRequest};
 use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_fs::{Sequence, SessionId};
@@ -21,13 +21,25 @@ use keelfs_protocol::Invalidation;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
+/// What becomes of a client's request for a lease.
+enum Renewal {
+    /// The client must drop what `invalidation` names, and may then cache answers until `until`.
+    Granted {
+        invalidation: Invalidation,
+        until: Instant,
+    },
+    Refused,
+    /// The renewal is not due, and either this node has no lease yet, or the client has nothing to drop.
+    NotYet,
+}
+
 impl Leases {
     /// Respond to another node, which reports what it has heard, and asks for a lease or returns it.
     pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
         let arrived = Instant::now();
-        let leading = self.trust.leading().filter(|_| self.is_enabled());
+        let promise = self.trust.promise().filter(|_| self.is_enabled());
         let holder = HolderId { node, run: request.run };
-        let answer = self.table.lock().lease(holder, request, leading, arrived);
+        let answer = self.table.lock().lease(holder, request, promise, arrived);
         // Committed entries may have waited for this report, or for the end of this lease. Wake the task that tells the
         // holders how far they may apply, and the tasks that wait to apply entries here.
         self.announcement_wanted.notify_one();
@@ -42,46 +54,53 @@ impl Leases {
     /// result is what to drop, and for how long from the beginning of this call the client may cache answers.
     pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
         let arrived = Instant::now();
-        // `objects: None` tells the client to drop everything.
-        let no_lease = (Invalidation { through: 0, objects: None }, Duration::ZERO);
-        match dropped {
-            Some(dropped) => self.table.lock().clients.confirm_dropped(client, dropped, arrived),
-            None => self.table.lock().clients.remove(client),
-        }
-        self.wake_waiters();
-        if dropped.is_none() {
+        let no_lease = (drop_everything(0), Duration::ZERO);
+        let Some(dropped) = dropped else {
+            self.table.lock().clients.remove(client);
+            self.wake_waiters();
             return no_lease;
-        }
+        };
+        self.table.lock().clients.confirm_dropped(client, dropped, arrived);
+        self.wake_waiters();
 
-        let renewal = arrived + LEASE_RENEW_AFTER;
+        let due = arrived + LEASE_RENEW_AFTER;
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
-            let now = Instant::now();
-            let is_renewal_due = now >= renewal;
-            // A client's lease must lie within that of this node. If this node has none, the client waits for it until
-            // the renewal is due.
-            let own_end = self.request_own_lease();
-            {
-                let mut table = self.table.lock();
-                if table.is_stopping || (own_end.is_none() && is_renewal_due) {
-                    return no_lease;
-                }
-                if let Some(own_end) = own_end
-                    && (is_renewal_due || !table.clients.is_up_to_date(client, now))
-                {
-                    let until = own_end.min(now + LEASE_TIME);
-                    // A client with a new lease drops everything, so it counts as having heard all entries so far.
-                    let received = table.received();
-                    let invalidation = table.clients.extend(client, received, until, now);
+            match self.try_renew(client, due) {
+                Renewal::Granted { invalidation, until } => {
                     return (invalidation, until.saturating_duration_since(arrived));
                 }
+                Renewal::Refused => return no_lease,
+                Renewal::NotYet => {}
             }
-            let _ = timeout_at(renewal.into(), changed.changed()).await;
+            let _ = timeout_at(due.into(), changed.changed()).await;
         }
     }
 
-    /// Note which session is the client's own. From the command `first` on, the client itself drops what the commands
+    /// Renew a client's lease if the time `due` has come, or the client has something to drop.
+    fn try_renew(&self, client: u64, due: Instant) -> Renewal {
+        let now = Instant::now();
+        let is_due = now >= due;
+        let own_end = self.request_own_lease();
+        let mut table = self.table.lock();
+        if table.is_stopping {
+            return Renewal::Refused;
+        }
+        // A client's lease must lie within that of this node. If this node has none, the client waits until `due`.
+        let Some(own_end) = own_end else {
+            return if is_due { Renewal::Refused } else { Renewal::NotYet };
+        };
+        if !is_due && table.clients.is_up_to_date(client, now) {
+            return Renewal::NotYet;
+        }
+        let until = own_end.min(now + LEASE_TIME);
+        // A client with a new lease drops everything, so it counts as having heard all entries so far.
+        let received = table.received();
+        Renewal::Granted { invalidation: table.clients.extend(client, received, until, now), until }
+    }
+
+    /// Record which session is the client's own. From the command `first` on, the client itself drops what the commands
     /// of this session touch, so it need not be told about them (the rule "own changes" of the [parent module](super)).
     /// This holds as long as the client's present lease lasts.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
@@ -98,8 +117,8 @@ impl Leases {
 
     /// When this node's trust as the leader ends, or else its lease. `None`: it has neither.
     fn own_end(&self) -> Option<Instant> {
-        let end = match self.trust.leading() {
-            Some(leading) => leading.until,
+        let end = match self.trust.promise() {
+            Some(promise) => promise.until,
             None => self.table.lock().lease?.until,
         };
         (end > Instant::now()).then_some(end)
@@ -107,31 +126,32 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// See [`Leases::lease`]. `leading` is `None` if this node may give no lease.
+    /// See [`Leases::lease`]. Without the `promise` of a trusted leader, no lease is given.
     fn lease(
         &mut self,
         holder: HolderId,
         request: &LeaseRequest,
-        leading: Option<Leading>,
+        promise: Option<Promise>,
         arrived: Instant,
     ) -> LeaseAnswer {
+        let no_lease = LeaseAnswer::default();
         if request.ends {
             self.holders.remove(holder);
-            return LeaseAnswer::default();
+            return no_lease;
         }
-        let Some(leading) = leading else { return LeaseAnswer::default() };
+        let Some(promise) = promise else { return no_lease };
         // What a node has heard of another leader says nothing about this one's entries.
-        let heard = if leading.id.term == request.term { request.heard } else { 0 };
-        // A stopping leader extends no lease. It still calls `renew`, which records what the holder has heard, because
-        // committed entries may be waiting for that report.
-        let wanted_end = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
-        // The present end of the log is the entry that a new holder must apply before it answers anything.
-        let first = self.received();
-        let until = self.holders.renew(holder, heard, first, wanted_end, arrived);
+        let heard = if promise.id.term == request.term { request.heard } else { 0 };
+        let log_end = self.received();
         if self.is_stopping {
-            return LeaseAnswer::default();
+            // Extend no lease, but record what the holder has heard: committed entries may be waiting for that.
+            self.holders.renew(holder, heard, log_end, arrived, arrived);
+            return no_lease;
         }
+        let wanted_end = promise.until.min(arrived + LEASE_TIME);
+        let until = self.holders.renew(holder, heard, log_end, wanted_end, arrived);
         let micros = until.saturating_duration_since(arrived).as_micros() as u64;
-        LeaseAnswer { term: leading.id.term, first, micros }
+        // A new holder must apply the entry `first` before it answers anything.
+        LeaseAnswer { term: promise.id.term, first: log_end, micros }
     }
 }

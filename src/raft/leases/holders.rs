@@ -47,17 +47,10 @@ impl Holders {
     /// `log_end` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry,
     /// so it needs to hear only later ones.
     pub fn renew(&mut self, id: HolderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
-        // Remove all leases that have ended, and remember which of their holders were late.
-        for (ended_id, ended) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
-            if ended.late_since.is_some() {
-                self.behind.insert(ended_id.node, log_end);
-            }
-        }
+        self.remove_ended(log_end, now);
 
-        // A node in `behind` gets no new lease until it has heard the entry that is noted there. Each refusal moves
-        // that entry to the present end of the log, so the node must catch up between two of its requests.
-        //
-        // A run that has a lease is not refused. If its node is in `behind`, the ended lease was that of another run.
+        // A node in `behind` must catch up between two of its requests, because each refusal moves the entry that it
+        // must hear to the end of the log. A run that has a lease is not refused: the late one was another run.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
         let has_lease = self.holders.contains_key(&id);
@@ -66,17 +59,26 @@ impl Holders {
             return now;
         }
 
-        // Grant a new lease, or extend the present one unless its holder has been late for too long.
         let holder = self.holders.entry(id).or_insert(Holder { heard: log_end, until, late_since: None });
         holder.heard = holder.heard.max(heard);
-        if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
+        let is_late_for_too_long = holder.late_since.is_some_and(|since| now >= since + HEARING_TIME);
+        if !is_late_for_too_long {
             holder.until = holder.until.max(until);
         }
         holder.until
     }
 
-    /// Note that the holder has heard the entries up to `heard`. Its lease stays as it is.
-    pub fn hear(&mut self, id: HolderId, heard: u64) {
+    /// Remove the leases that have ended. A holder that was late must hear the entry `log_end` to get a new one.
+    fn remove_ended(&mut self, log_end: u64, now: Instant) {
+        for (id, holder) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
+            if holder.late_since.is_some() {
+                self.behind.insert(id.node, log_end);
+            }
+        }
+    }
+
+    /// Record that the holder has heard the entries up to `heard`. Its lease stays as it is.
+    pub fn record_heard(&mut self, id: HolderId, heard: u64) {
         if let Some(holder) = self.holders.get_mut(&id) {
             holder.heard = holder.heard.max(heard);
         }

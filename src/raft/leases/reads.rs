@@ -12,11 +12,14 @@
 
 use super::Leases;
 use super::table::{LeaseTable, NodeLease};
-use super::touches::StateTooOld;
+use super::touches::Missing;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{LogIndex, Object, State};
 use std::sync::Arc;
 use std::time::Instant;
+
+/// Every state has reached this index, so a wait for it ends at once.
+const ALREADY_APPLIED: u64 = 0;
 
 /// An answer from this node's state.
 pub struct LocalAnswer<T> {
@@ -25,13 +28,15 @@ pub struct LocalAnswer<T> {
     pub dependencies: Option<Vec<Object>>,
 }
 
-/// Says that this node may answer reads by itself now, and on what terms.
-pub(super) struct ReadPermit {
-    /// Nothing is answered before this entry is applied. It is the last entry that the leader had when the lease began:
-    /// entries up to this one may have become visible without waiting for this node to hear them.
-    first: u64,
-    /// This node is the trusted leader. Otherwise it has a lease.
-    leads: bool,
+/// Why this node may answer reads by itself now.
+#[derive(Clone, Copy)]
+pub(super) enum ReadPermit {
+    TrustedLeader,
+    /// `first` is the last entry that the leader had when the lease began. Entries up to that one may have become
+    /// visible without waiting for this node to hear them, so nothing is answered before it is applied.
+    Lease {
+        first: u64,
+    },
 }
 
 /// Whether an answer from some state is recent enough.
@@ -60,16 +65,17 @@ impl Leases {
         loop {
             let state = self.published.state();
             let applied = state.applied().0;
-            // With a new lease, the state must first reach `permit.first`. The deliberate bug skips that wait.
-            let wait_for = if applied < permit.first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
-                permit.first
-            } else {
-                let (value, dependencies) = answer(&state);
-                let dependencies = dependencies?;
-                match self.freshness(applied, &dependencies, permit.leads) {
-                    Freshness::Cacheable => return Some(LocalAnswer { value, dependencies: Some(dependencies) }),
-                    Freshness::Uncacheable => return Some(LocalAnswer { value, dependencies: None }),
-                    Freshness::Stale { wait_for } => wait_for,
+            let wait_for = match permit {
+                // The deliberate bug skips this wait.
+                ReadPermit::Lease { first } if applied < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) => first,
+                _ => {
+                    let (value, dependencies) = answer(&state);
+                    let dependencies = dependencies?;
+                    match self.freshness(applied, &dependencies, permit) {
+                        Freshness::Cacheable => return Some(LocalAnswer { value, dependencies: Some(dependencies) }),
+                        Freshness::Uncacheable => return Some(LocalAnswer { value, dependencies: None }),
+                        Freshness::Stale { wait_for } => wait_for,
+                    }
                 }
             };
             let is_applied = self.published.wait(LogIndex(wait_for), deadline).await;
@@ -85,14 +91,13 @@ impl Leases {
         if !self.is_enabled() {
             return None;
         }
-        let leads = self.trust.leading().is_some();
+        let is_trusted_leader = self.trust.promise().is_some();
         let mut table = self.table.lock();
         let now = Instant::now();
         table.last_read = Some(now);
         match self.valid_lease(&table, now) {
-            // The trusted leader needs no lease, and has no entry to wait for.
-            _ if leads => Some(ReadPermit { first: 0, leads }),
-            Some(lease) => Some(ReadPermit { first: lease.first, leads }),
+            _ if is_trusted_leader => Some(ReadPermit::TrustedLeader),
+            Some(lease) => Some(ReadPermit::Lease { first: lease.first }),
             None => {
                 self.lease_wanted.notify_one();
                 None
@@ -107,25 +112,33 @@ impl Leases {
     }
 
     /// Check an answer that depends on these objects, and comes from the state after the entry `applied`.
-    fn freshness(&self, applied: u64, dependencies: &[Object], leads: bool) -> Freshness {
+    fn freshness(&self, applied: u64, dependencies: &[Object], permit: ReadPermit) -> Freshness {
         let table = self.table.lock();
-        let last_missing = match table.touches.last_missing(applied, dependencies) {
-            // A newer state is published already. Entry 0 is always applied, so the caller tries again at once.
-            Err(StateTooOld) => return Freshness::Stale { wait_for: 0 },
-            Ok(None) => return Freshness::Cacheable,
+        match table.touches.missing(applied, dependencies) {
+            Missing::Nothing => Freshness::Cacheable,
+            // A newer state is published already, so the caller tries again at once.
+            Missing::StateTooOld => Freshness::Stale { wait_for: ALREADY_APPLIED },
             // The deliberate bug answers although an entry that this node has heard is missing.
-            Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => return Freshness::Cacheable,
-            Ok(Some(last_missing)) => last_missing,
-        };
-        // `last_missing` is the last entry that may touch the answer, and that the state lacks. But only entries that
-        // somebody may have seen make the answer stale. The leader knows those: they are the ones it has announced.
-        //
-        // A follower must assume that every entry that it has heard is visible. `heard` alone is not enough for that,
-        // because it can fall. While no client has a lease, all received entries count as heard, say up to entry 45.
-        // Once a client has a lease, an entry counts only if this node knows what it touches, say up to entry 43. But
-        // the leader still relies on the earlier report of entry 45, which `reported` remembers.
-        let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
-        let wait_for = last_missing.min(maybe_seen);
-        if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
+            Missing::UpTo(_) if bugs::is_enabled(Bug::HeardNotAwaited) => Freshness::Cacheable,
+            // Only entries that somebody may have seen make the answer stale.
+            Missing::UpTo(last_missing) => {
+                let wait_for = last_missing.min(table.last_maybe_visible(permit));
+                if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
+            }
+        }
+    }
+}
+
+impl LeaseTable {
+    /// The last entry that may be visible on some node.
+    fn last_maybe_visible(&self, permit: ReadPermit) -> u64 {
+        match permit {
+            ReadPermit::TrustedLeader => self.announced,
+            // A follower must assume that every entry that it has heard is visible. But `heard` can fall. While no
+            // client has a lease, all received entries count as heard, say up to entry 45. Once a client has a lease,
+            // an entry counts only if this node knows what it touches, say up to entry 43. The leader still relies on
+            // the report of entry 45, which `reported` remembers.
+            ReadPermit::Lease { .. } => self.heard(Instant::now()).max(self.reported),
+        }
     }
 }

@@ -77,7 +77,7 @@ impl LeaseTable {
         }
     }
 
-    /// Note that the commit index `index` is about to be sent to `node`. Returns whether it is new to the node.
+    /// Record that the commit index `index` is about to be sent to `node`. Returns whether it is new to the node.
     pub(super) fn mark_told(&mut self, node: NodeId, index: u64) -> bool {
         let told = self.told.entry(node).or_default();
         let is_new = index > *told;

@@ -39,6 +39,19 @@ enum NextReport {
     Wait(Duration),
 }
 
+/// What a request to the leader has brought.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestOutcome {
+    Lease,
+    NoLease,
+}
+
+/// The last announced entry, and the nodes with a lease that must be told of it.
+struct Announcement {
+    id: LogId,
+    nodes: Vec<NodeId>,
+}
+
 impl Leases {
     /// As a follower, keep a lease from the leader for as long as this node serves reads. `run` is the random number of
     /// this start of the process. It identifies the first lease.
@@ -76,11 +89,12 @@ impl Leases {
             Some(address) => peers.ask((leader, address), LEASE, request, LEASE_TIME).await.ok(),
             None => None,
         };
-        let is_given = match response {
+        let outcome = match response {
             Some((answer, _)) => self.store_answer(request, answer, sent),
-            None => false,
+            None => RequestOutcome::NoLease,
         };
-        if !is_given && !request.ends {
+        let wanted_lease = !request.ends;
+        if wanted_lease && outcome == RequestOutcome::NoLease {
             sleep(RETRY_AFTER).await;
         }
     }
@@ -95,7 +109,7 @@ impl Leases {
     pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
         loop {
             self.announcement_wanted.notified().await;
-            if let Some((id, nodes)) = self.take_announcement(own)
+            if let Some(Announcement { id, nodes }) = self.prepare_announcement(own)
                 && !nodes.is_empty()
             {
                 // Let the tasks that reply to proposers run first: their clients are certainly waiting, whereas a
@@ -116,19 +130,11 @@ impl Leases {
         let mut table = self.table.lock();
         let now = Instant::now();
 
-        // A node that has had no reads for a while, and whose clients have no leases, returns its own lease.
-        let has_readers = table.last_read.is_some_and(|last| now < last + IDLE_TIME) && !table.is_stopping;
-        if !has_readers && !table.clients.any_has_lease(now) {
-            if table.lease.is_none() {
-                return NextReport::Wait(IDLE_TIME);
-            }
-            table.lease = None;
-            let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
-            // The leader identifies a lease by the node and its `run`. If this request is delayed, it could arrive
-            // after this node has got its next lease, and end that one. So each lease gets another `run`, as if the
-            // node had restarted.
-            table.run = table.run.wrapping_add(RUN_STEP);
-            return NextReport::Send(leader, request);
+        if !table.needs_lease(now) {
+            return match table.lease {
+                Some(_) => NextReport::Send(leader, table.return_lease(leader.term)),
+                None => NextReport::Wait(IDLE_TIME),
+            };
         }
 
         // Until an entry of this leader has arrived, the log may end with entries that the leader will replace. So
@@ -137,18 +143,7 @@ impl Leases {
             Some(received) if received.term == leader.term => table.heard(now),
             _ => 0,
         };
-
-        // Without a lease from this leader, ask for one at once.
-        let Some(lease) = table.lease.filter(|lease| lease.term == leader.term) else {
-            return NextReport::Send(leader, table.prepare_report(leader.term, heard));
-        };
-        let mut due = lease.since + LEASE_RENEW_AFTER;
-        let has_new_entries = heard > table.delivered;
-        if has_new_entries {
-            // If the response to an append is about to carry the report, wait for that until `report_by`. Otherwise
-            // report at once.
-            due = due.min(table.report_by.unwrap_or(now));
-        }
+        let due = table.request_due(leader.term, heard, now);
         if now < due {
             NextReport::Wait(due - now)
         } else {
@@ -174,9 +169,8 @@ impl Leases {
         Some(table.prepare_report(term, heard))
     }
 
-    /// Store the leader's answer to a request that was sent at the time `sent`. Returns whether the answer gives a
-    /// lease.
-    fn store_answer(&self, request: &LeaseRequest, answer: LeaseAnswer, sent: Instant) -> bool {
+    /// Store the leader's answer to a request that was sent at the time `sent`.
+    fn store_answer(&self, request: &LeaseRequest, answer: LeaseAnswer, sent: Instant) -> RequestOutcome {
         // The lease must end on this node before it ends on the leader. So it counts from the sending of the request,
         // and is shortened by a margin for clocks that run at different rates.
         let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
@@ -185,9 +179,11 @@ impl Leases {
         // An answered report is not repeated, even if the answer gives no lease. If a carried report has raised
         // `delivered` meanwhile, this lowers it again, which costs at most a needless report.
         table.delivered = request.heard;
-        // An answer of another term gives no lease, because the leader has then ignored the report in the request.
-        let is_given = answer.micros > 0 && answer.term == request.term && until > now;
-        if is_given {
+        // A leader of another term has ignored the report in the request, so its lease must not be used.
+        let is_same_term = answer.term == request.term;
+        let has_time_left = answer.micros > 0 && until > now;
+        let outcome = if is_same_term && has_time_left { RequestOutcome::Lease } else { RequestOutcome::NoLease };
+        if outcome == RequestOutcome::Lease {
             // While this node had no lease, the leader announced entries without waiting for its reports. So under a
             // new lease, this node serves reads only after applying `answer.first`, the end of the leader's log. If the
             // former lease is still valid, there was no such gap, and the `first` of the former lease stays.
@@ -197,28 +193,54 @@ impl Leases {
         }
         drop(table);
         self.wake_waiters();
-        is_given
+        outcome
     }
 
-    /// As leader: the last announced entry, and the nodes with a lease that have not been told of it. These nodes are
-    /// marked as told, so the caller must tell them. `None`: this node does not lead, or has announced no own entry.
-    fn take_announcement(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
+    /// As leader: what to announce, and to whom. The nodes are marked as told, so the caller must tell them. `None`:
+    /// this node does not lead, or has announced no own entry.
+    fn prepare_announcement(&self, own: NodeId) -> Option<Announcement> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut table = self.table.lock();
         let announced = table.announced;
         // The result names the entry by its index and this leader's id. That is right only for an entry of this term.
-        // `touches` follows every entry that this node appends, and so knows the last entry, and where its term began.
         let is_last_entry_own = table.touches.received?.term == leader.term;
-        if !is_last_entry_own || announced < table.touches.term_began {
+        let is_announced_entry_own = is_last_entry_own && announced >= table.touches.first_of_term;
+        if !is_announced_entry_own {
             return None;
         }
         let mut nodes: Vec<_> = table.holders.nodes(Instant::now()).collect();
         nodes.retain(|node| table.mark_told(*node, announced));
-        Some((LogId::new(leader, announced), nodes))
+        Some(Announcement { id: LogId::new(leader, announced), nodes })
     }
 }
 
 impl LeaseTable {
+    /// Whether this node serves reads, or has clients whose leases must lie within its own.
+    fn needs_lease(&self, now: Instant) -> bool {
+        let has_readers = self.last_read.is_some_and(|last| now < last + IDLE_TIME) && !self.is_stopping;
+        has_readers || self.clients.any_has_lease(now)
+    }
+
+    /// Give up this node's lease. Returns the request that tells the leader.
+    fn return_lease(&mut self, term: u64) -> LeaseRequest {
+        self.lease = None;
+        let request = LeaseRequest { run: self.run, term, heard: 0, ends: true };
+        // The leader identifies a lease by the node and its `run`. If this request is delayed, it could arrive after
+        // this node has got its next lease, and end that one. So each lease gets another `run`, as after a restart.
+        self.run = self.run.wrapping_add(RUN_STEP);
+        request
+    }
+
+    /// When the next request to the leader of `term` must be sent, if this node has heard the entries up to `heard`.
+    fn request_due(&self, term: u64, heard: u64, now: Instant) -> Instant {
+        let Some(lease) = self.lease.filter(|lease| lease.term == term) else { return now };
+        let renewal_due = lease.since + LEASE_RENEW_AFTER;
+        let has_new_entries = heard > self.delivered;
+        // Until `report_by`, the response to an append may still carry the report.
+        let report_due = self.report_by.unwrap_or(now);
+        if has_new_entries { renewal_due.min(report_due) } else { renewal_due }
+    }
+
     /// Build a report that is about to be sent. The leader may then announce the entries up to `heard` at any moment,
     /// and other nodes may serve their effects. So `reported` is raised now: a read on this node waits for the reported
     /// entries that touch its answer.

@@ -1,4 +1,5 @@
 use super::clients::Touched;
+use super::touches::Missing;
 use super::*;
 use crate::base::types::{Entry, LeaderId, LogId, Proposal, Stamped, entry_id};
 use bytes::Bytes;
@@ -62,11 +63,11 @@ async fn a_node_does_not_elect_itself_while_a_leader_may_be_trusted() {
 
     let trust = Trust::new(LEASE_TIME, None, Default::default());
     assert!(!waits(&trust), "a new cluster");
-    trust.hear(leader);
-    trust.hear(earlier);
-    trust.hand_over(earlier);
+    trust.renew_voter_lease(leader);
+    trust.renew_voter_lease(earlier);
+    trust.record_hand_over(earlier);
     assert!(waits(&trust), "late messages of an earlier leader change nothing");
-    trust.hand_over(leader);
+    trust.record_hand_over(leader);
     assert!(!waits(&trust));
 }
 
@@ -105,7 +106,7 @@ impl Follower {
     /// Apply all entries. The client begins again, with nothing to drop.
     fn apply(&mut self) {
         self.leases.published.publish(&self.leader, &[]);
-        self.leases.apply();
+        self.leases.forget_applied();
         let (mut table, now) = (self.leases.table.lock(), Instant::now());
         table.clients.remove(CLIENT);
         table.clients.extend(CLIENT, self.last(), now + LEASE_TIME, now);
@@ -137,7 +138,11 @@ impl Follower {
 
     /// The last entry that an answer with this dependency lacks.
     fn missing(&self, object: Object) -> Option<u64> {
-        self.leases.table.lock().touches.last_missing(self.leases.published.applied().0, &[object]).unwrap()
+        match self.leases.table.lock().touches.missing(self.leases.published.applied().0, &[object]) {
+            Missing::Nothing => None,
+            Missing::UpTo(last) => Some(last),
+            Missing::StateTooOld => panic!("the published state is too old"),
+        }
     }
 }
 
@@ -202,7 +207,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         node.leases.truncate(Some(entry_id(id(1, node.last()))));
         node.link(2, 71);
         node.expire(2);
-        node.leases.table.lock().touches.keep_preview(preview);
+        node.leases.table.lock().touches.store_preview(preview);
         node.leases.preview();
         assert_eq!((node.missing(named(70)), node.missing(named(71))), (None, Some(node.last())));
     }

@@ -11,12 +11,13 @@
 //! *previews* the state: it applies entry 41 to a copy of the *published* state, the one that queries read. No reader
 //! sees the copy ([`Preview`]). Cost: entry 41 is applied twice.
 
-use super::clients::{RequestId, Touched};
+use super::clients::{RequestId, Touched, TouchedObjects};
 use crate::base::types::{Entry, Stamped, body_length, entry_id};
 use keelfs_base::limits::OBJECTS_MAX;
 use keelfs_fs::{LogIndex, Object, Stamp, State};
 use keelfs_log::EntryId;
 use openraft::EntryPayload;
+use std::cmp::Ordering;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ pub struct Touches {
     /// On a leader, the index of the first entry of its term. Only leaders use this: on other nodes it may be wrong,
     /// because a restart resets it, and a truncation does not correct it. A new leader corrects it by the entry with
     /// which it begins its term.
-    pub term_began: u64,
+    pub first_of_term: u64,
     /// The entries that are not examined yet, oldest first. The first of them waits for the state before it, and the
     /// later ones wait for their turn.
     unexamined: VecDeque<ReceivedEntry>,
@@ -63,10 +64,22 @@ struct ExaminedEntry {
     objects: Vec<Object>,
 }
 
-/// The error of [`Touches::last_missing`]: the caller's state is older than the published one. The entries between the
-/// two states are forgotten here, so what they touch is unknown.
-#[derive(Debug)]
-pub struct StateTooOld;
+/// The result of an attempt to examine an entry.
+enum Examination {
+    Done(Touched),
+    /// What the entry touches depends on the state before it, which is not known yet.
+    NeedsPreview,
+}
+
+/// Which received entries a state lacks, of those that may touch an answer.
+pub enum Missing {
+    /// The answer from that state is up to date.
+    Nothing,
+    /// This is the last of them.
+    UpTo(u64),
+    /// The state is older than the published one, and the entries between the two are forgotten here.
+    StateTooOld,
+}
 
 /// A copy of a state, and the entries that follow it.
 pub struct Preview {
@@ -112,7 +125,7 @@ impl Touches {
         for entry in entries {
             let id = entry_id(entry.log_id);
             if self.received.is_none_or(|last| last.term != id.term) {
-                self.term_began = id.index;
+                self.first_of_term = id.index;
             }
             self.received = Some(id);
             let (stamped, body_length) = match &entry.payload {
@@ -126,20 +139,14 @@ impl Touches {
     /// Examine entries in order, until one needs a state that is neither published nor previewed yet. Returns the newly
     /// examined entries that touch something.
     pub fn examine(&mut self, published: &Arc<State>) -> Vec<Touched> {
-        let state = self.newest(published).clone();
+        let state = self.newest_state(published).clone();
         let mut found = Vec::new();
-        while let Some(entry) = self.unexamined.front().cloned() {
-            let Some(touched) = entry.touched(&state) else { break };
+        while let Some(entry) = self.unexamined.front().cloned()
+            && let Examination::Done(touched) = entry.examine(&state)
+        {
             self.unexamined.pop_front();
-            match &touched.objects {
-                Some(objects) => {
-                    self.last_touching.extend(objects.iter().map(|object| (object.clone(), touched.index)))
-                }
-                None => self.unlisted.push_back(touched.index),
-            }
-            self.pending.push_back(ExaminedEntry { entry, objects: touched.objects.clone().unwrap_or_default() });
-
-            let touches_nothing = touched.objects.as_ref().is_some_and(Vec::is_empty);
+            self.add_pending(entry, &touched.objects);
+            let touches_nothing = matches!(&touched.objects, TouchedObjects::Listed(objects) if objects.is_empty());
             if !touches_nothing {
                 found.push(touched);
             }
@@ -147,13 +154,28 @@ impl Touches {
         found
     }
 
+    fn add_pending(&mut self, entry: ReceivedEntry, touched: &TouchedObjects) {
+        let index = entry.id.index;
+        let objects = match touched {
+            TouchedObjects::Listed(objects) => {
+                self.last_touching.extend(objects.iter().map(|object| (object.clone(), index)));
+                objects.clone()
+            }
+            TouchedObjects::Anything => {
+                self.unlisted.push_back(index);
+                Vec::new()
+            }
+        };
+        self.pending.push_back(ExaminedEntry { entry, objects });
+    }
+
     /// The newer of the published state and the previewed one.
-    fn newest<'a>(&'a self, published: &'a Arc<State>) -> &'a Arc<State> {
+    fn newest_state<'a>(&'a self, published: &'a Arc<State>) -> &'a Arc<State> {
         self.previewed.as_ref().filter(|previewed| previewed.applied() > published.applied()).unwrap_or(published)
     }
 
     /// Whether an entry waits for the state before it.
-    pub fn is_waiting(&self) -> bool {
+    pub fn needs_preview(&self) -> bool {
         !self.unexamined.is_empty()
     }
 
@@ -161,10 +183,10 @@ impl Touches {
     /// entries that follow that state. `None`: no entry waits, or the entry that follows the state is not pending,
     /// because it was received before the start of this node.
     pub fn next_preview(&self, published: &Arc<State>) -> Option<Preview> {
-        if !self.is_waiting() {
+        if !self.needs_preview() {
             return None;
         }
-        let state = self.newest(published);
+        let state = self.newest_state(published);
         let first = state.applied().0 + 1;
         let following = self.pending.range(self.position(first)?..).take(PREVIEW_ENTRIES_MAX);
         let mut entries = Vec::new();
@@ -178,9 +200,9 @@ impl Touches {
         Some(Preview { state: State::clone(state), entries })
     }
 
-    /// Keep the state of a finished preview, unless its entries have been applied or truncated meanwhile. It is enough
+    /// Store the state of a finished preview, unless its entries have been applied or truncated meanwhile. It is enough
     /// to check that the last entry is still pending: in Raft, an entry's id also determines all entries before it.
-    pub fn keep_preview(&mut self, Preview { state, entries }: Preview) {
+    pub fn store_preview(&mut self, Preview { state, entries }: Preview) {
         let is_pending = |id: EntryId| self.position(id.index).is_some_and(|at| self.pending[at].entry.id == id);
         if entries.last().is_some_and(|last| is_pending(last.id)) {
             self.previewed = Some(Arc::new(state));
@@ -226,7 +248,7 @@ impl Touches {
     }
 
     /// Forget the entries up to `last`, because a Raft snapshot that ends with `last` has replaced the state.
-    pub fn replace(&mut self, last: EntryId) {
+    pub fn skip_to_snapshot(&mut self, last: EntryId) {
         if self.received.is_none_or(|received| received.index < last.index) {
             self.received = Some(last);
         }
@@ -235,45 +257,47 @@ impl Touches {
         self.forget_applied(last.index);
     }
 
-    /// The last entry that the caller's state lacks, and that may touch one of these objects. `applied` is the index of
-    /// that state. `None`: there is no such entry, so an answer about the objects from that state is up to date.
-    pub fn last_missing(&self, applied: u64, objects: &[Object]) -> Result<Option<u64>, StateTooOld> {
+    /// Which entries that may touch these objects are missing from the state after the entry `applied`.
+    pub fn missing(&self, applied: u64, objects: &[Object]) -> Missing {
         if applied < self.applied {
-            return Err(StateTooOld);
+            return Missing::StateTooOld;
         }
         // Unexamined and unlisted entries may touch anything.
         let last_unexamined = self.unexamined.back().map(|entry| entry.id.index);
         let last_unlisted = self.unlisted.back().copied();
         let last_touching = objects.iter().filter_map(|object| self.last_touching.get(object).copied()).max();
-        let last = last_unexamined.max(last_unlisted).max(last_touching);
-        Ok(last.filter(|index| *index > applied))
+        match last_unexamined.max(last_unlisted).max(last_touching) {
+            Some(last) if last > applied => Missing::UpTo(last),
+            _ => Missing::Nothing,
+        }
     }
 }
 
 impl ReceivedEntry {
-    /// What this entry touches, given the newest known state. `None`: the entry must wait for the state before it.
-    fn touched(&self, state: &State) -> Option<Touched> {
+    /// Find out what this entry touches, given the newest known state.
+    fn examine(&self, state: &State) -> Examination {
         let index = self.id.index;
         let Some(Stamped { request, .. }) = self.stamped.as_deref() else {
-            return Some(Touched { index, objects: Some(Vec::new()), request: None });
+            return Examination::Done(Touched { index, objects: TouchedObjects::Listed(Vec::new()), request: None });
         };
         // The client that sent the command works out these objects itself. Naming its request spares it the message.
         if let Some(objects) = request.command.touched() {
             let id = RequestId { session: request.session, sequence: request.sequence };
-            return Some(Touched { index, objects: Some(objects), request: Some(id) });
+            return Examination::Done(Touched { index, objects: TouchedObjects::Listed(objects), request: Some(id) });
         }
 
         // The command alone does not tell what it touches. Only the state directly before the entry does.
-        let applied = state.applied().0;
-        if applied + 1 == index {
-            // The client that sent the command cannot work out these objects. Without a `request`, it is told of them
-            // like any other client.
-            Some(Touched { index, objects: state.touched_up_to(request, OBJECTS_MAX), request: None })
-        } else if applied < index {
-            None
-        } else {
+        let next_to_apply = state.applied().0 + 1;
+        let objects = match index.cmp(&next_to_apply) {
+            Ordering::Greater => return Examination::NeedsPreview,
+            Ordering::Equal => match state.touched_up_to(request, OBJECTS_MAX) {
+                Some(objects) => TouchedObjects::Listed(objects),
+                None => TouchedObjects::Anything,
+            },
             // The entry was applied before it could be examined, so the state before it is gone.
-            Some(Touched::anything(index))
-        }
+            Ordering::Less => TouchedObjects::Anything,
+        };
+        // The sender cannot work out these objects. Without a `request`, it is told of them like any other client.
+        Examination::Done(Touched { index, objects, request: None })
     }
 }

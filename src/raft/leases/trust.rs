@@ -47,7 +47,7 @@ pub struct Trust {
 #[derive(Default)]
 struct Obligations {
     /// This node neither votes nor campaigns before this time.
-    silent_until: Option<Instant>,
+    no_vote_before: Option<Instant>,
     /// This node's id and the term in which it gives no more promises, because it prepares to hand over.
     stopped_promising: Option<LeaderId>,
     /// The last leader, this node or another, that has ended its promises and transferred leadership.
@@ -58,29 +58,28 @@ struct Obligations {
 
 /// This node leads, and nobody else can be elected before `until`.
 #[derive(Clone, Copy, Debug)]
-pub struct Leading {
+pub struct Promise {
     pub id: LeaderId,
     pub until: Instant,
 }
 
 impl Trust {
-    /// `silence` is how long this node neither votes nor campaigns from now on: one voter lease after a restart, and
+    /// `vote_delay` is how long this node neither votes nor campaigns from now on: one voter lease after a restart, and
     /// `None` if the node has never voted.
-    pub fn new(voter_lease: Duration, silence: Option<Duration>, metrics: SharedMetrics) -> Trust {
+    pub fn new(voter_lease: Duration, vote_delay: Option<Duration>, metrics: SharedMetrics) -> Trust {
         // A deliberate bug that the tests must find: a restarted voter votes at once.
-        let silence = silence.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
-        let silent_until = silence.map(|time| Instant::now() + time);
-        let obligations = Mutex::new(Obligations { silent_until, ..Obligations::default() });
+        let vote_delay = vote_delay.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
+        let no_vote_before = vote_delay.map(|time| Instant::now() + time);
+        let obligations = Mutex::new(Obligations { no_vote_before, ..Obligations::default() });
         Trust { voter_lease, metrics, obligations, awake: Awake::new() }
     }
 
-    /// `Some` if this node is a trusted leader, and has applied an entry of its own term. Its state then contains
-    /// everything that earlier leaders have shown to anybody.
+    /// Promise that no other node is elected before [`Promise::until`], which keeps this node from voting until then.
     ///
-    /// Returning `Some` is a promise. The caller may rely on it until [`Leading::until`], so this call also keeps the
-    /// node from voting before that time.
-    pub fn leading(&self) -> Option<Leading> {
-        let (id, sent) = self.metrics.read(last_round)?;
+    /// That is possible only on a trusted leader that has applied an entry of its own term. Its state then contains
+    /// everything that earlier leaders have shown to anybody.
+    pub fn promise(&self) -> Option<Promise> {
+        let (id, sent) = self.metrics.read(last_acknowledged_round)?;
         // The trust is shorter than the voter lease, because the voters' clocks may run faster than this one.
         let until = sent + self.voter_lease.mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut obligations = self.obligations.lock();
@@ -89,8 +88,8 @@ impl Trust {
         if has_trust_ended || obligations.stopped_promising == Some(id) {
             return None;
         }
-        obligations.silent_until = obligations.silent_until.max(Some(until));
-        Some(Leading { id, until })
+        obligations.no_vote_before = obligations.no_vote_before.max(Some(until));
+        Some(Promise { id, until })
     }
 
     /// Whether the machine has not slept since this time.
@@ -106,13 +105,13 @@ impl Trust {
 
     /// Whether this node may vote and campaign.
     pub fn may_vote(&self) -> bool {
-        let silent_until = self.obligations.lock().silent_until;
-        silent_until.is_none_or(|until| Instant::now() >= until)
+        let no_vote_before = self.obligations.lock().no_vote_before;
+        no_vote_before.is_none_or(|until| Instant::now() >= until)
     }
 
-    /// Note that a request of this leader has arrived, which renews the voter lease. Must be called before openraft
-    /// responds, because the leader relies on the voter lease as soon as it has the response.
-    pub fn hear(&self, leader: LeaderId) {
+    /// Renew the voter lease, because a request of this leader has arrived. Must be called before openraft responds,
+    /// because the leader relies on the voter lease as soon as it has the response.
+    pub fn renew_voter_lease(&self, leader: LeaderId) {
         // The request of a former leader is ignored: openraft rejects it, so it must not delay an election.
         if leader >= self.metrics.read(|metrics| metrics.vote.leader_id) {
             let mut obligations = self.obligations.lock();
@@ -122,7 +121,7 @@ impl Trust {
     }
 
     /// The newest leader that has sent this node a request, and when its last one arrived.
-    pub fn heard(&self) -> Option<(LeaderId, Instant)> {
+    pub fn last_request(&self) -> Option<(LeaderId, Instant)> {
         self.obligations.lock().last_request
     }
 
@@ -136,7 +135,7 @@ impl Trust {
             // The voter lease counts from the leader's last request, and is void if that leader has handed over.
             let last_request = obligations.last_request.filter(|(leader, _)| obligations.handed_over != Some(*leader));
             let voter_lease_end = last_request.map(|(_, arrived)| arrived + self.voter_lease);
-            obligations.silent_until.max(voter_lease_end)
+            obligations.no_vote_before.max(voter_lease_end)
         };
         // `SoleVoterAtOnce` is a deliberate bug that the tests must find: a sole voter does not wait.
         if let Some(until) = until
@@ -152,15 +151,15 @@ impl Trust {
         self.obligations.lock().stopped_promising = Some(leader);
     }
 
-    /// Note that `leader` hands over, and that all its promises have ended. This is called on the leader itself, which
-    /// may then vote again at once, and on each voter that the leader tells of the transfer.
-    pub fn hand_over(&self, leader: LeaderId) {
+    /// Record that `leader` hands over, and that all its promises have ended. This is called on the leader itself,
+    /// which may then vote again at once, and on each voter that the leader tells of the transfer.
+    pub fn record_hand_over(&self, leader: LeaderId) {
         let mut obligations = self.obligations.lock();
         obligations.handed_over = Some(leader);
         // Only the leader itself has called `stop_promising` with its id.
         let is_this_node = obligations.stopped_promising == Some(leader);
         if is_this_node {
-            obligations.silent_until = None;
+            obligations.no_vote_before = None;
         }
     }
 
@@ -172,10 +171,12 @@ impl Trust {
 
 /// This leader's id, and when it sent the last round of messages that a majority has acknowledged. `None`: this node
 /// does not lead, has not applied an entry of its own yet, or has no such round.
-fn last_round(metrics: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
+fn last_acknowledged_round(metrics: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
     let id = metrics.vote.leader_id;
-    let leads = metrics.running_state.is_ok() && metrics.state.is_leader() && metrics.vote.committed;
-    if !leads || metrics.last_applied.is_none_or(|last| last.leader_id != id) {
+    let is_elected = metrics.state.is_leader() && metrics.vote.committed;
+    let leads = metrics.running_state.is_ok() && is_elected;
+    let has_applied_own_entry = metrics.last_applied.is_some_and(|last| last.leader_id == id);
+    if !leads || !has_applied_own_entry {
         return None;
     }
     // The result is `now` minus the age of the round. `now` is read first, so that a delay between the two reads makes
