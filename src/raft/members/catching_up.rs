@@ -3,7 +3,7 @@
 //! The numbers come from two sources:
 //!
 //! * A node that installs a Raft snapshot knows how many bytes of bodies it must still fetch ([`Copying`]).
-//! * The leader knows how many bytes of entries each follower lacks ([`CatchingUp::note_lags`]).
+//! * The leader knows how many bytes of entries each follower lacks ([`CatchingUp::record_lags`]).
 
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ impl CatchingUp {
     }
 
     /// As the leader, record how many bytes each other member lacks.
-    pub fn note_lags(&self, own: NodeId, lags: &BTreeMap<NodeId, u64>) {
+    pub fn record_lags(&self, own: NodeId, lags: &BTreeMap<NodeId, u64>) {
         // Forget the members that have caught up, or are not in `lags`. This node's own backlog belongs to `Copying`.
         let still_lags = |node: &NodeId| lags.get(node).is_some_and(|bytes| *bytes >= CLOSE_BYTES);
         self.backlogs.lock().retain(|node, _| *node == own || still_lags(node));
@@ -67,13 +67,13 @@ impl CatchingUp {
         // Add the members that are far behind, and update those that are catching up already.
         for (node, bytes) in lags {
             if *bytes >= BEHIND_BYTES || self.backlogs.lock().contains_key(node) {
-                self.note(*node, *bytes);
+                self.set_remaining(*node, *bytes);
             }
         }
     }
 
     /// Record what a member lacks now. If that is more than ever before, the estimate starts again.
-    fn note(&self, node: NodeId, remaining: u64) {
+    fn set_remaining(&self, node: NodeId, remaining: u64) {
         let mut backlogs = self.backlogs.lock();
         match backlogs.get_mut(&node) {
             Some(backlog) if remaining <= backlog.total => backlog.remaining = remaining,
@@ -96,8 +96,8 @@ impl Backlog {
 }
 
 impl Copying<'_> {
-    pub fn note(&self, remaining_bytes: u64) {
-        self.catching_up.note(self.own, remaining_bytes);
+    pub fn set_remaining(&self, remaining_bytes: u64) {
+        self.catching_up.set_remaining(self.own, remaining_bytes);
     }
 }
 

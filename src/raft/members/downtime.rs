@@ -81,10 +81,15 @@ struct ClockRecord {
     wall: Duration,
 }
 
-/// A record that must be written.
-struct RecordWrite {
-    record: ClockRecord,
-    must_be_durable: bool,
+/// How a new record must be written to disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteMode {
+    /// A power failure may undo the write, and leave the previous record. That does no harm: `cluster` and `wall` have
+    /// advanced alike, so both records give the same estimate.
+    Unsynced,
+    /// The previous record must not remain. One of an earlier term is useless, and one from before the wall clock was
+    /// set gives a wrong estimate.
+    Durable,
 }
 
 /// The record that was last handed to the disk.
@@ -93,6 +98,20 @@ struct SavedRecord {
     record: ClockRecord,
     /// The wall clock minus the monotonic clock at that time. It changes when somebody sets the wall clock.
     clock_offset: Duration,
+}
+
+impl SavedRecord {
+    /// How to replace this record with `new`. `None`: nothing has changed that is worth a write.
+    fn write_needed_for(&self, new: &SavedRecord) -> Option<WriteMode> {
+        let was_clock_set = self.clock_offset.abs_diff(new.clock_offset) >= JUMP;
+        let is_new_term = self.record.term != new.record.term;
+        let has_time_advanced = self.record.cluster != new.record.cluster;
+        if was_clock_set || is_new_term {
+            Some(WriteMode::Durable)
+        } else {
+            has_time_advanced.then_some(WriteMode::Unsynced)
+        }
+    }
 }
 
 /// Remembers the last stamp that this node has seen, so that it can tell a new leader how much time has passed since.
@@ -131,11 +150,11 @@ impl Downtime {
         loop {
             until_next(RECORD_EVERY).await;
             let term = metrics.now().current_term;
-            let Some(RecordWrite { record, must_be_durable }) = self.observe_last_stamp(term) else { continue };
+            let Some((record, mode)) = self.remember_last_stamp(term) else { continue };
             let log = self.log.clone();
             let written = blocking(move || {
                 let bytes = payload::encode_formatted("clock", &record).map_err(io_error)?;
-                log.write_clock_file(&bytes, must_be_durable)
+                log.write_clock_file(&bytes, mode == WriteMode::Durable)
             });
             if let Err(e) = written.await {
                 tracing::debug!("cannot record the cluster time: {e}");
@@ -145,29 +164,23 @@ impl Downtime {
 
     /// Remember the last applied stamp, if it is of the current term `term`, and was not merely replayed at the start.
     /// Returns what must be written to disk. `None`: there is nothing new to write.
-    fn observe_last_stamp(&self, term: u64) -> Option<RecordWrite> {
-        let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.last_at_start)?;
+    fn remember_last_stamp(&self, term: u64) -> Option<(ClockRecord, WriteMode)> {
+        let stamp =
+            self.published.last_stamp().filter(|stamp| stamp.term == term && stamp.index > self.last_at_start)?;
         *self.seen.lock() = Some(SeenStamp { term, cluster: stamp.cluster, at: SeenAt::Monotonic(stamp.at) });
 
         let wall = since_1970();
         let record = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
-        let clock_offset = wall.saturating_sub(self.started.elapsed());
+        let new = SavedRecord { record, clock_offset: wall.saturating_sub(self.started.elapsed()) };
 
-        // Before the first write of this process, there is nothing to compare with, so all three conditions hold.
         let mut saved = self.saved.lock();
-        let was_clock_set = saved.is_none_or(|saved| saved.clock_offset.abs_diff(clock_offset) >= JUMP);
-        let is_first_of_term = saved.is_none_or(|saved| saved.record.term != term);
-        let has_time_advanced = saved.is_none_or(|saved| saved.record.cluster != record.cluster);
-        // If a power failure undoes a write that is not durable, the previous record remains. That usually does no
-        // harm: from one record to the next, `cluster` and `wall` advance alike, so both records give the same
-        // estimate. But a record of an earlier term is useless, and a record from before the wall clock was set gives
-        // a wrong estimate.
-        let must_be_durable = was_clock_set || is_first_of_term;
-        if !must_be_durable && !has_time_advanced {
-            return None;
-        }
-        *saved = Some(SavedRecord { record, clock_offset });
-        Some(RecordWrite { record, must_be_durable })
+        let mode = match *saved {
+            Some(previous) => previous.write_needed_for(&new)?,
+            // Before the first write of this process, there is nothing to compare with.
+            None => WriteMode::Durable,
+        };
+        *saved = Some(new);
+        Some((record, mode))
     }
 
     /// What the cluster time would be now if it had kept advancing since the last stamp that this node has seen.

@@ -26,8 +26,8 @@ impl Retention {
         Retention { own, from_leader: Mutex::default() }
     }
 
-    /// Note a committed horizon that the leader has sent. This also tells the node that it is a witness.
-    pub fn hear(&self, horizon: LogIndex) {
+    /// Record a committed horizon that the leader has sent. This also tells the node that it is a witness.
+    pub fn record_horizon(&self, horizon: LogIndex) {
         let mut from_leader = self.from_leader.lock();
         *from_leader = Some(horizon).max(*from_leader);
     }

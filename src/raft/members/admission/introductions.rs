@@ -33,13 +33,19 @@ const CALL_EVERY: Duration = Duration::from_secs(1);
 /// How long one introduction may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
 
+/// How this process's request for admission has ended.
+pub enum AdmissionOutcome {
+    Admitted,
+    Rejected,
+}
+
 impl AdmissionControl {
-    /// Introduce this process to all members at once, again and again, until enough have admitted it. Returns `false`
-    /// if the process is rejected.
+    /// Introduce this process to all members at once, again and again, until enough have admitted it, or one has
+    /// rejected it.
     ///
     /// Introductions that are still in progress are dropped on return. They must not be kept without being polled: each
     /// would keep its place in the queue of its connection, and block all later requests.
-    pub async fn be_admitted(&self, peers: &Peers, own: NodeId) -> bool {
+    pub async fn ask_for_admission(&self, peers: &Peers, own: NodeId) -> AdmissionOutcome {
         let begun = Instant::now();
         let mut calls = FuturesUnordered::new();
         // The nodes to which a call is in progress. This node is listed too, so that it never calls itself.
@@ -49,7 +55,7 @@ impl AdmissionControl {
             if self.may_vote(peers, own, begun.elapsed()) {
                 // This cannot fail, because nothing else sets the value.
                 let _ = self.admitted.set(());
-                return true;
+                return AdmissionOutcome::Admitted;
             }
             let admitted_by = self.admitted_by.lock().clone();
             for (node, address) in self.nodes(peers) {
@@ -72,7 +78,7 @@ impl AdmissionControl {
                 () = tokio::time::sleep(ASK_EVERY) => {}
             }
         }
-        false
+        AdmissionOutcome::Rejected
     }
 
     /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
@@ -95,7 +101,7 @@ impl AdmissionControl {
         match peers.ask((node, address), INTRODUCE, &self.introduction(), ASK_TIME).await {
             // The response is a header and a message body, which is empty here.
             Ok((introduction, _)) => {
-                if let Err(e) = self.receive(node, introduction) {
+                if let Err(e) = self.record_introduction(node, introduction) {
                     tracing::warn!("cannot decode the membership of node {node}: {e}");
                 }
             }
@@ -108,9 +114,9 @@ impl AdmissionControl {
         MembersAt::from(&*self.metrics.membership())
     }
 
-    /// Handle another node's introduction, or its response to ours. In both cases that node has checked this process in
+    /// Record another node's introduction, or its response to ours. In both cases that node has checked this process in
     /// the handshake, and so has admitted it.
-    pub fn receive(&self, from: NodeId, introduction: MembersAt) -> Result<(), CodecError> {
+    pub fn record_introduction(&self, from: NodeId, introduction: MembersAt) -> Result<(), CodecError> {
         self.admitted_by.lock().insert(from);
         let membership: StoredMembership = introduction.try_into()?;
         let mut newest = self.received.lock();

@@ -67,7 +67,10 @@ pub(super) fn is_admitted(
     let is_newest = |entry: Option<LogId>| known.iter().all(|other| other.entry <= entry);
     known.iter().any(|KnownVoters { entry, voters }| {
         let is_only_voter = voters.have_majority(|node| node == own);
-        let membership_counts = if is_only_voter { waited >= LISTEN_TIME && is_newest(*entry) } else { true };
-        membership_counts && voters.have_majority(|node| admitted_by.contains(&node))
+        let may_admit_itself = || waited >= LISTEN_TIME && is_newest(*entry);
+        if is_only_voter && !may_admit_itself() {
+            return false;
+        }
+        voters.have_majority(|node| admitted_by.contains(&node))
     })
 }

@@ -21,6 +21,7 @@ mod introductions;
 mod majority;
 
 pub use handshake::node_start;
+pub use introductions::AdmissionOutcome;
 
 use crate::base::published::Published;
 use crate::base::types::{SharedMetrics, StoredMembership};

@@ -36,7 +36,7 @@ impl MembershipView {
                 "node {node} is about to replace node {old} already: start it, or remove it with `keelfs member remove {node}`"
             )));
         }
-        self.must_be_settled()
+        self.must_not_be_changing()
     }
 
     /// The learner that is about to replace the member `old`.
@@ -64,7 +64,15 @@ impl MembershipView {
             return Ok(());
         }
 
-        // The voters after all pending promotions and replacements, without the new witness.
+        let voters = self.future_voters_beside(becomes);
+        let witnesses = voters.intersection(&self.witnesses).count();
+        let data_nodes = voters.len() - witnesses;
+        let no_more_advice = "";
+        must_outnumber(data_nodes, witnesses + 1, "this witness", no_more_advice)
+    }
+
+    /// The other voters beside a new node with the role `becomes`, after all pending promotions and replacements.
+    fn future_voters_beside(&self, becomes: TargetRole) -> BTreeSet<NodeId> {
         let mut voters = self.voters.all();
         let coming = self.nodes.iter().filter(|(_, member)| member.becomes != TargetRole::Learner);
         voters.extend(coming.map(|(node, _)| *node));
@@ -73,9 +81,7 @@ impl MembershipView {
                 voters.remove(&old);
             }
         }
-        let witnesses = voters.intersection(&self.witnesses).count();
-        // The numbers are those of the data nodes, and of the witnesses with the new one. `""`: no further advice.
-        must_outnumber(voters.len() - witnesses, witnesses + 1, "this witness", "")
+        voters
     }
 
     /// Check a change of a member's address. Returns the member with its new address, or `None` if it has that already.
@@ -90,7 +96,7 @@ impl MembershipView {
         if member.address.parse().as_ref() == Ok(address) {
             return Ok(None);
         }
-        self.must_be_settled()?;
+        self.must_not_be_changing()?;
         // Without a majority, the entry of this change would wait in the log, and block all later changes.
         self.must_have_working_majority(&self.voters.all(), &format!("moving node {node}"))?;
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
@@ -107,7 +113,7 @@ impl MembershipView {
     /// Check that this learner runs and has caught up, and that the voters would work with it.
     pub(super) fn must_be_promotable(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_member(node)?;
-        self.must_be_settled()?;
+        self.must_not_be_changing()?;
         // `started` has the members of which the replicated state has recorded a start.
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
@@ -124,7 +130,7 @@ impl MembershipView {
         for node in nodes {
             self.must_be_member(*node)?;
         }
-        self.must_be_settled()?;
+        self.must_not_be_changing()?;
         let voters = self.voters.all();
         let are_all_learners = nodes.is_disjoint(&voters);
         if are_all_learners {
@@ -146,7 +152,7 @@ impl MembershipView {
     }
 
     /// Check that no other change is in progress.
-    fn must_be_settled(&self) -> Result<(), MemberError> {
+    fn must_not_be_changing(&self) -> Result<(), MemberError> {
         if self.voters.are_changing() || !self.committed { Err(MemberError::InProgress) } else { Ok(()) }
     }
 

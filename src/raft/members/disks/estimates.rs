@@ -23,11 +23,11 @@ use std::time::Instant;
 
 impl Disks {
     /// Record the report of a peer.
-    pub fn receive(&self, node: NodeId, report: DiskReport) {
+    pub fn record_report(&self, node: NodeId, report: DiskReport) {
         self.known.lock().peers.insert(node, (Instant::now(), report));
     }
 
-    pub fn note_witnesses(&self, witnesses: BTreeSet<NodeId>) {
+    pub fn set_witnesses(&self, witnesses: BTreeSet<NodeId>) {
         self.known.lock().witnesses = witnesses;
     }
 

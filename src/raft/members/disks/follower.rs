@@ -15,6 +15,15 @@ use std::time::{Duration, Instant};
 /// follower that still has no space refuses again, and counts as lagging without a gap.
 const LAGGING_TIME: Duration = Duration::from_secs(10);
 
+/// What the entries of a request contain, which decides how much of the reserve they may use.
+#[derive(Clone, Copy)]
+pub enum EntryContents {
+    /// They may not use the last segment of the reserve.
+    WithBodies,
+    /// They may be deletions that free space, so they may use nearly all of the reserve.
+    OnlyCommands,
+}
+
 /// The space for entries that were accepted and may not be durable yet. Dropping this releases the space.
 pub struct Accepted {
     disks: Arc<Disks>,
@@ -30,35 +39,36 @@ impl Drop for Accepted {
 impl Disks {
     /// As a follower, set space aside for so many bytes of entries. `None`: they do not fit, together with the entries
     /// that are accepted and not written yet. The caller must keep the result until the entries are durable.
-    ///
-    /// Entries with bodies may not use the last segment of the reserve. Entries without bodies may be deletions that
-    /// free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs no space.
-    pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
+    pub fn accept(self: &Arc<Disks>, bytes: u64, contents: EntryContents) -> Option<Accepted> {
         // Count the bytes at once. If they do not fit, dropping `accepted` subtracts them again.
         let accepted_before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
         let accepted = Accepted { disks: self.clone(), bytes };
-        if bytes == 0 {
+        let is_heartbeat = bytes == 0;
+        if is_heartbeat {
             return Some(accepted);
         }
         let space = self.free_space();
         // `with_reserve` is the free space with the reserve except for its last segment, and `all` with all of it.
-        let usable = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
+        let usable = match contents {
+            EntryContents::WithBodies => space.with_reserve,
+            EntryContents::OnlyCommands => space.all.saturating_sub(VOTES_BYTES),
+        };
         let fits = accepted_before + bytes <= usable;
         self.known.lock().refused = (!fits).then(Instant::now);
         if !fits {
-            self.note_shortage();
+            self.signal_shortage();
         }
         fits.then_some(accepted)
     }
 
-    /// Note that this node had no space for entries or a Raft snapshot of the leader. That wakes the task that frees
-    /// the data of deleted files ([`crate::repair::dead_bodies`]).
-    pub fn note_shortage(&self) {
+    /// Wake the task that frees the data of deleted files ([`crate::repair::dead_bodies`]), because this node had no
+    /// space for entries or a Raft snapshot of the leader.
+    pub fn signal_shortage(&self) {
         self.shortage.notify_one();
     }
 
-    /// Wait for the next [`Disks::note_shortage`]. Returns at once if there was one since this function last returned.
-    pub async fn shortage(&self) {
+    /// Wait for the next [`Disks::signal_shortage`]. Returns at once if there was one since this last returned.
+    pub async fn wait_for_shortage(&self) {
         self.shortage.notified().await;
     }
 

@@ -38,6 +38,15 @@ pub enum Decision {
     Refuse,
 }
 
+/// How a full leader's attempt to transfer leadership stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferAttempt {
+    /// It may still succeed, so proposers should look for the new leader.
+    Running,
+    /// No other node has taken over within [`TRANSFER_TIME`], so the cluster counts as full.
+    Failed,
+}
+
 /// What is known about the disk of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskState {
@@ -75,26 +84,21 @@ impl Disks {
         })
     }
 
-    /// Note that this leader should transfer leadership, which a background task then does (`storage::housekeeping`).
-    ///
-    /// Returns `true` while the transfer may still succeed, so that proposers should look for the new leader. Returns
-    /// `false` if no other node has taken over within [`TRANSFER_TIME`], so that the cluster counts as full.
-    pub fn begin_transfer(&self) -> bool {
+    /// Begin an attempt to transfer leadership, which a background task then makes (`storage::housekeeping`). Does not
+    /// begin one while the previous attempt runs, or in the pause of twice [`TRANSFER_TIME`] after its failure.
+    pub fn request_transfer(&self) -> TransferAttempt {
         let mut known = self.known.lock();
-        let since = &mut known.transferring_since;
-        // An attempt lasts for `TRANSFER_TIME`, and a failed one is followed by a pause of twice that time. So the next
-        // attempt may begin three times `TRANSFER_TIME` after the start of the previous one.
-        if since.is_none_or(|since| since.elapsed() > 3 * TRANSFER_TIME) {
-            *since = Some(Instant::now());
-        }
-        since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
+        let attempt_and_pause = 3 * TRANSFER_TIME;
+        known.transferring_since.take_if(|since| since.elapsed() > attempt_and_pause);
+        let since = known.transferring_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < TRANSFER_TIME { TransferAttempt::Running } else { TransferAttempt::Failed }
     }
 
     pub fn is_transferring(&self) -> bool {
         self.known.lock().transferring_since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
     }
 
-    /// Note that this node does not lead, and forget the times of its leadership.
+    /// Forget the times of this node's leadership, because it does not lead.
     pub fn forget_leadership(&self) {
         let mut known = self.known.lock();
         known.transferring_since = None;

@@ -16,7 +16,8 @@ mod estimates;
 mod follower;
 mod leader;
 
-pub use leader::Decision;
+pub use follower::EntryContents;
+pub use leader::{Decision, TransferAttempt};
 
 use crate::peers::messages::DiskReport;
 use keelfs_base::limits::BODY_BYTES_MAX;

@@ -36,18 +36,18 @@ fn disks(capacity: Option<u64>) -> Arc<Disks> {
 fn accepted_entries_take_space_before_they_are_written() {
     let disks = disks(Some(8 << 20));
     let space = disks.free_space().with_reserve;
-    let first = disks.accept(space - 1000, true).unwrap();
-    assert!(disks.accept(1001, true).is_none() && disks.lags_behind());
-    let second = disks.accept(1000, true).unwrap();
-    assert!(disks.accept(1, true).is_none());
+    let first = disks.accept(space - 1000, EntryContents::WithBodies).unwrap();
+    assert!(disks.accept(1001, EntryContents::WithBodies).is_none() && disks.lags_behind());
+    let second = disks.accept(1000, EntryContents::WithBodies).unwrap();
+    assert!(disks.accept(1, EntryContents::WithBodies).is_none());
     drop((first, second));
-    assert!(disks.accept(space, true).is_some());
+    assert!(disks.accept(space, EntryContents::WithBodies).is_some());
 }
 
 #[test]
 fn a_new_leader_assumes_space_where_it_has_no_report() {
     let (disks, voters) = (disks(None), Voters::from([(1..=5).collect()]));
-    let report = |node, free| disks.receive(node, DiskReport { free, durable: 0 });
+    let report = |node, free| disks.record_report(node, DiskReport { free, durable: 0 });
     report(2, 0);
     report(3, 1 << 30);
     assert_eq!(disks.decide(&voters, 0), Decision::Propose, "4 and 5 may have space");
