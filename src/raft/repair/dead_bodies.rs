@@ -55,7 +55,7 @@ pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
 /// Free dead bodies whenever this node has had no space for the leader's entries or Raft snapshot.
 pub async fn run(parts: Arc<Parts>) {
     loop {
-        parts.disks.shortage().await;
+        parts.disks.wait_for_shortage().await;
         let begun = Instant::now();
         match free(&parts).await {
             Ok(0) => {}

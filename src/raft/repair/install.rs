@@ -36,7 +36,7 @@
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but keeps the bodies that have arrived.
 
-use super::bodies::{ALL_COMMITTED, Fetcher, all_missing};
+use super::bodies::{ALL_COMMITTED, FetchReason, Fetcher, all_missing};
 use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
@@ -46,6 +46,7 @@ use crate::storage::snapshot::{self, Received, SnapshotData};
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Importer, LogIndex, State};
+use keelfs_log::Log;
 use keelfs_net::{Message, NodeId};
 use std::io;
 use std::sync::Arc;
@@ -90,6 +91,27 @@ impl Installation {
     }
 }
 
+/// A message that follows the first one of a transfer.
+enum LaterMessage {
+    Items { sequence: u64 },
+    End,
+    AskForProgress,
+}
+
+impl LaterMessage {
+    /// Decode the header of a message. Also returns the number of its transfer.
+    fn decode(message: &Message) -> io::Result<(u64, LaterMessage)> {
+        Ok(match message.kind {
+            messages::SNAPSHOT_ITEMS => {
+                let SnapshotItems { transfer, sequence } = messages::header(message).map_err(io_error)?;
+                (transfer, LaterMessage::Items { sequence })
+            }
+            messages::SNAPSHOT_PROGRESS => (messages::header(message).map_err(io_error)?, LaterMessage::AskForProgress),
+            _ => (messages::header(message).map_err(io_error)?, LaterMessage::End),
+        })
+    }
+}
+
 impl Installer {
     /// Respond to the first message of a transfer.
     pub async fn begin(
@@ -107,10 +129,10 @@ impl Installer {
             return Ok(Progress::Installed { vote: own_vote.into() });
         }
 
-        // If this node has applied everything that the Raft snapshot contains, it needs no transfer. An applied index
-        // of 0 proves nothing: an empty state has that index too, although it has not applied entry 0.
+        // An applied index of 0 proves nothing: an empty state has that index too, although it has not applied entry 0.
         let applied = parts.published.applied().0;
-        if applied > 0 && begin.meta.last.index <= applied {
+        let has_applied_whole_snapshot = applied > 0 && begin.meta.last.index <= applied;
+        if has_applied_whole_snapshot {
             let vote = follow(raft, begin.vote.into()).await?;
             // The leader will count the Raft snapshot's entries as stored here, but an applied entry may not be durable
             // yet. So sync the log with an empty append. A deliberate bug for the simulation skips that.
@@ -139,7 +161,7 @@ impl Installer {
             let installed = install(&raft, &parts, from, begin, queue).await;
             // If the disk was too full, wake the task that frees dead bodies, so that the next transfer gets further.
             if installed.as_ref().is_err_and(is_full) {
-                parts.disks.note_shortage();
+                parts.disks.signal_shortage();
             }
             let done = match installed {
                 Ok(vote) => Progress::Installed { vote: vote.into() },
@@ -151,29 +173,21 @@ impl Installer {
     }
 
     /// Respond to a later message: items, their end, or a question about the progress.
-    pub async fn proceed(&self, from: NodeId, message: &Message) -> io::Result<Progress> {
-        // Each message names its transfer by number. Only messages with items also have a sequence number.
-        let (number, sequence) = match message.kind {
-            messages::SNAPSHOT_ITEMS => {
-                let SnapshotItems { transfer, sequence } = messages::header(message).map_err(io_error)?;
-                (transfer, Some(sequence))
-            }
-            // The header of `SNAPSHOT_END` and of `SNAPSHOT_PROGRESS` is just the number.
-            _ => (messages::header(message).map_err(io_error)?, None),
-        };
+    pub async fn continue_transfer(&self, from: NodeId, message: &Message) -> io::Result<Progress> {
+        let (number, later) = LaterMessage::decode(message)?;
         let mut current = self.current.lock().await;
         let is_meant = |transfer: &&mut Installation| transfer.from == from && transfer.number == number;
         let current = current.as_mut().filter(is_meant).ok_or_else(given_up)?;
-        if let Some(sequence) = sequence {
-            if sequence != current.next_sequence {
+        match later {
+            LaterMessage::AskForProgress => return current.progress(),
+            LaterMessage::Items { sequence } if sequence != current.next_sequence => {
                 return Err(io::Error::other(format!("received items {sequence}, expected {}", current.next_sequence)));
             }
-            current.next_sequence += 1;
+            LaterMessage::Items { .. } => current.next_sequence += 1,
+            LaterMessage::End => {}
         }
-        if message.kind != messages::SNAPSHOT_PROGRESS {
-            // Items and their end go to the task. Sending fails if the task has ended, and its progress then says why.
-            let _ = current.items.send(message.body.clone()).await;
-        }
+        // Items and their end go to the task. Sending fails if the task has ended, and its progress then says why.
+        let _ = current.items.send(message.body.clone()).await;
         current.progress()
     }
 }
@@ -211,11 +225,7 @@ async fn install(
     let meta = begin.meta.snapshot_meta().map_err(io_error)?;
 
     let log = parts.log.clone();
-    let nodes = parts.peers.addresses_of(&meta.last_membership).into_iter();
-    let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
-    // The sender of the Raft snapshot is asked first.
-    sources.sort_by_key(|(node, _)| *node != from);
-    let mut fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
+    let mut fetcher = fetcher_for(parts, &meta, from);
 
     // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
@@ -226,30 +236,23 @@ async fn install(
     let maybe_uncommitted = first_unapplied.0..u64::MAX;
     // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
-        parts.retention.hear(state.applied());
+        parts.retention.record_horizon(state.applied());
     }
-    let report_remaining = |bytes| copying.note(bytes);
+    let report_remaining = |bytes| copying.set_remaining(bytes);
     // A peer does not send a body whose file was deleted or overwritten after the Raft snapshot, but reports it as
     // dead. This node does not need such a body: it applies that later change before it serves linearizable reads.
     let reported_dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // The install must succeed without the bodies that were reported as dead, and without the missing bodies of applied
-    // entries. The first comment of this file says why the latter are not fetched.
+    // The first comment of this file says why the bodies of applied entries are not fetched.
     let mut may_lack = reported_dead;
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {
-        // Only applied entries matter here. These are committed, so each body that the log has is the right one.
+        // Applied entries are committed, so each of their bodies that the log has is the right one.
         let missing = all_missing(&log, &state, first_needed, ALL_COMMITTED);
         may_lack.extend(missing.take_while(|index| *index < first_unapplied.0));
     });
-
-    // The log estimates the size of a Raft snapshot from its last one, which may be much smaller. The new file is about
-    // as long as the received items, and an eighth is added as a margin.
-    let (free_bytes, estimated_bytes) = log.space_for_snapshot();
-    if free_bytes < estimated_bytes.max(item_bytes + item_bytes / 8) {
-        return Err(disk_full("a peer's snapshot"));
-    }
+    check_space_for_snapshot(&log, item_bytes)?;
 
     // The closure goes on writing even if this task is cancelled. So it owns the lock `space`, and the next transfer
     // waits for it.
@@ -261,6 +264,25 @@ async fn install(
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(staged.await?)) };
     let installed = raft.install_full_snapshot(begin.vote.into(), snapshot).await;
     installed.map(|response| response.vote).map_err(io_error)
+}
+
+/// A fetcher that asks the members of the Raft snapshot, and its `sender` first.
+fn fetcher_for(parts: &Parts, meta: &SnapshotMeta, sender: NodeId) -> Fetcher {
+    let nodes = parts.peers.addresses_of(&meta.last_membership).into_iter();
+    let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
+    sources.sort_by_key(|(node, _)| *node != sender);
+    Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, reason: FetchReason::Snapshot }
+}
+
+/// Check that the file of a Raft snapshot with so many bytes of items fits on the disk.
+fn check_space_for_snapshot(log: &Log, item_bytes: u64) -> io::Result<()> {
+    // The log estimates the size of a Raft snapshot from its last one, which may be much smaller. The new file is about
+    // as long as the received items, and an eighth is added as a margin.
+    let (free_bytes, estimated_bytes) = log.space_for_snapshot();
+    if free_bytes < estimated_bytes.max(item_bytes + item_bytes / 8) {
+        return Err(disk_full("a peer's snapshot"));
+    }
+    Ok(())
 }
 
 /// Import items as they arrive. Returns the state, and the number of bytes of its items.
@@ -297,9 +319,9 @@ mod tests {
             Installation { from: 1, number: 5, next_sequence: 0, items: mpsc::channel(1).0, progress, _stop: stop };
         let installer = Installer { current: Mutex::new(Some(transfer)) };
         let question = messages::answer(SNAPSHOT_PROGRESS, &5u64);
-        assert!(matches!(installer.proceed(1, &question).await, Ok(Progress::Working { bodies_fetched: 7 })));
+        assert!(matches!(installer.continue_transfer(1, &question).await, Ok(Progress::Working { bodies_fetched: 7 })));
         // As if its task had panicked.
         drop(report);
-        assert!(installer.proceed(1, &question).await.unwrap_err().to_string().contains("start again"));
+        assert!(installer.continue_transfer(1, &question).await.unwrap_err().to_string().contains("start again"));
     }
 }

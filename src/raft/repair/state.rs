@@ -10,10 +10,10 @@
 //! 1. It fetches the bodies to which the state refers. After a crash, the Raft snapshot is still damaged, and the
 //!    repair begins again.
 //! 2. It writes the new Raft snapshot. After a crash, the next start finds that snapshot with its bodies, and does
-//!    step 3 itself ([`purge_bad`](crate::storage::entries::purge_bad)).
+//!    step 3 itself ([`purge_unusable`](crate::storage::entries::purge_unusable)).
 //! 3. It purges its log, if the log does not lead up to the new Raft snapshot.
 
-use super::bodies::Fetcher;
+use super::bodies::{FetchReason, Fetcher};
 use crate::base::blocking::{blocking, durable, is_full};
 use crate::base::errors::storage_error;
 use crate::base::payload::StoredMeta;
@@ -165,7 +165,7 @@ async fn fetch_from(
     // The sender of the state is asked first for the bodies.
     let mut sources = peers.others();
     sources.sort_by_key(|(source, _)| *source != node);
-    let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, is_repair: false };
+    let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, reason: FetchReason::Snapshot };
     // The last entries of this log may never have been committed. Their bodies may then differ from the ones to which
     // the peer's state refers, so they are fetched like missing ones.
     let after_committed = log.committed().or(own_log.last_purged).map_or(0, |id| id.index + 1);

@@ -6,7 +6,7 @@
 //! Each read of a damaged body asks for its repair, and a program may read the body all the time. So [`repair_body`]
 //! does not try the same body again within [`REPAIR_AGAIN_AFTER`], unless the last try has succeeded.
 
-use super::fetcher::Fetcher;
+use super::fetcher::{FetchReason, Fetcher};
 use crate::parts::Parts;
 use keelfs_fs::LogIndex;
 use parking_lot::Mutex;
@@ -30,8 +30,8 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     let leader = parts.metrics.now().current_leader;
     sources.sort_by_key(|(node, _)| (parts.published.state().is_witness(*node), Some(*node) != leader));
 
-    // With `is_repair`, a copy is accepted only if it matches the checksums that this log has for the body.
-    let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
+    let mut fetcher =
+        Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, reason: FetchReason::Repair };
     // `fetch` stores the body, unless a peer says that the body is *dead*: no file refers to it in that peer's state.
     // `dead` then lists the body, and nothing was fetched.
     let dead = fetcher.fetch(vec![index.0]).await?;

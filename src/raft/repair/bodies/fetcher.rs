@@ -5,7 +5,7 @@
 //! has removed the last reference to it, so the node can do without it.
 //!
 //! A [`Fetcher`] asks one node after the other. For example, node 2 sends body 41, but cannot read body 42. The fetcher
-//! stores body 41, and asks node 3 only for body 42. A body is *settled* when it is stored, or known to be dead.
+//! stores body 41, and asks node 3 only for body 42.
 
 use super::search::{all_missing, missing};
 use super::sender::RESPONSE_BYTES_MAX;
@@ -36,8 +36,16 @@ pub struct Fetcher {
     pub peers: Arc<Peers>,
     /// The nodes to ask, the best one first.
     pub sources: Vec<(NodeId, SocketAddr)>,
-    /// Whether the bodies replace damaged ones. A copy is then accepted only if it matches the checksums in this log.
-    pub is_repair: bool,
+    pub reason: FetchReason,
+}
+
+/// What the bodies are fetched for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FetchReason {
+    /// The state of a peer refers to them.
+    Snapshot,
+    /// They replace damaged ones. A copy is accepted only if it matches the checksums in this log.
+    Repair,
 }
 
 impl Fetcher {
@@ -77,16 +85,8 @@ impl Fetcher {
             }
             report_remaining(remaining);
 
-            // `missing` returns only the next few hundred of the missing bodies. Of those, ask only for as many bytes
-            // as one response holds, so that even a slow link shows progress.
-            let mut wanted = Vec::new();
-            let mut wanted_bytes = 0;
-            for index in missing(&self.log, state, from, maybe_uncommitted.clone()).await? {
-                if wanted_bytes < RESPONSE_BYTES_MAX as u64 {
-                    wanted.push(index);
-                    wanted_bytes += used_bytes(index);
-                }
-            }
+            let next_missing = missing(&self.log, state, from, maybe_uncommitted.clone()).await?;
+            let (wanted, wanted_bytes) = for_one_response(next_missing, state);
             let Some(last) = wanted.last() else { break };
             from = LogIndex(last + 1);
 
@@ -153,9 +153,9 @@ impl Fetcher {
             if answered == 0 || answered > asked.len() {
                 return Err(io::Error::other(format!("{answered} responses for {} bodies", asked.len())));
             }
-            let settled = self.store(asked, found, contents, dead).await?;
-            unreadable += answered - settled.len();
-            wanted.retain(|index| !settled.contains(index));
+            let no_longer_wanted = self.store(asked, found, contents, dead).await?;
+            unreadable += answered - no_longer_wanted.len();
+            wanted.retain(|index| !no_longer_wanted.contains(index));
         }
         Ok(())
     }
@@ -177,12 +177,12 @@ impl Fetcher {
             return Err(disk_full("a peer's bodies"));
         }
         let mut imports = Vec::new();
-        let mut settled = BTreeSet::new();
+        let mut stored_or_dead = BTreeSet::new();
         for (&index, result) in asked.iter().zip(found) {
             match result {
                 FetchedBody::Here { length } => {
                     let bytes = messages::take(&mut contents, length as usize).map_err(io_error)?;
-                    if self.is_repair && !self.has_known_checksums(index, bytes.clone()).await? {
+                    if self.reason == FetchReason::Repair && !self.has_known_checksums(index, bytes.clone()).await? {
                         tracing::warn!(
                             "a peer sent another body of entry {index} than the one whose checksums are known here"
                         );
@@ -198,14 +198,14 @@ impl Fetcher {
                     continue;
                 }
             }
-            settled.insert(index);
+            stored_or_dead.insert(index);
         }
         // The response is malformed if bytes are left over.
         messages::taken(&contents).map_err(io_error)?;
         for imported in imports {
             imported.await?;
         }
-        Ok(settled)
+        Ok(stored_or_dead)
     }
 
     /// Whether a peer's copy of a body matches the checksums that this log has for it.
@@ -213,4 +213,19 @@ impl Fetcher {
         let log = self.log.clone();
         blocking(move || log.accepts_body(index, &copy).map_err(io_error)).await
     }
+}
+
+/// The first of these bodies, and the bytes that files use of them. They are about as many as one response holds, so
+/// that even a slow link shows progress.
+fn for_one_response(indexes: Vec<u64>, state: &State) -> (Vec<u64>, u64) {
+    let mut chosen = Vec::new();
+    let mut bytes = 0;
+    for index in indexes {
+        if bytes >= RESPONSE_BYTES_MAX as u64 {
+            break;
+        }
+        chosen.push(index);
+        bytes += state.used_bytes(LogIndex(index));
+    }
+    (chosen, bytes)
 }

@@ -24,6 +24,6 @@ mod search;
 mod sender;
 
 pub use damaged::{fetch_body, repair_body};
-pub use fetcher::Fetcher;
+pub use fetcher::{FetchReason, Fetcher};
 pub use search::{ALL_COMMITTED, all_missing, missing};
 pub use sender::serve;

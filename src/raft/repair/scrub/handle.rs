@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 pub(super) const UNREPAIRED_MAX: usize = 10_000;
 
 /// A request for a pass. The requests are numbered from 1.
-pub(super) struct Demand {
+pub(super) struct PassRequest {
     pub(super) number: u64,
     /// Whether the pass repairs damage, or only reports it.
     pub(super) repair: bool,
@@ -58,8 +58,8 @@ pub struct ScrubHandle {
     /// Where the daily pass continues after a restart, and when a pass last ended.
     pub(super) progress: Arc<Mutex<ScrubProgress>>,
     /// The number of the last requested pass.
-    pub(super) demanded: Arc<Mutex<u64>>,
-    pub(super) demands: mpsc::Sender<Demand>,
+    pub(super) last_request: Arc<Mutex<u64>>,
+    pub(super) requests: mpsc::Sender<PassRequest>,
 }
 
 impl ScrubHandle {
@@ -106,11 +106,11 @@ impl ScrubHandle {
 
     /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`:
     /// too many are waiting.
-    pub fn demand(&self, repair: bool) -> Option<u64> {
-        let mut demanded = self.demanded.lock();
-        let number = *demanded + 1;
-        self.demands.try_send(Demand { number, repair }).ok()?;
-        *demanded = number;
+    pub fn request_pass(&self, repair: bool) -> Option<u64> {
+        let mut last_request = self.last_request.lock();
+        let number = *last_request + 1;
+        self.requests.try_send(PassRequest { number, repair }).ok()?;
+        *last_request = number;
         Some(number)
     }
 }

@@ -28,8 +28,8 @@ use super::scrub_progress::ScrubProgress;
 use crate::parts::Parts;
 use crate::storage::machine::Raft;
 use futures_util::TryFutureExt;
-use handle::Demand;
-use pass::Pass;
+use handle::PassRequest;
+use pass::{Pass, PassKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -39,21 +39,21 @@ use tokio::sync::mpsc;
 const FIRST_AFTER: Duration = Duration::from_secs(300);
 /// The time from the beginning of one pass to the next one.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// The most *demands* that wait. A demand is a user's request for a pass.
-const DEMANDS_MAX: usize = 4;
+/// The most requests of users for a pass that wait.
+const REQUESTS_MAX: usize = 4;
 
 /// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
 /// rate of 0, there is no daily pass.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
-    let (demands, queue) = mpsc::channel(DEMANDS_MAX);
+    let (requests, queue) = mpsc::channel(REQUESTS_MAX);
     let handle = ScrubHandle {
         status: Arc::default(),
         known: Arc::default(),
         unrepaired: Arc::default(),
         lost: Arc::default(),
         progress: Arc::default(),
-        demanded: Arc::default(),
-        demands,
+        last_request: Arc::default(),
+        requests,
     };
     let stop = parts.stop.clone();
     let shared = handle.clone();
@@ -68,7 +68,7 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
 }
 
 /// Run the daily passes and the requested ones, one at a time.
-async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut queue: mpsc::Receiver<Demand>) {
+async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut queue: mpsc::Receiver<PassRequest>) {
     let ScrubHandle { status, progress, .. } = shared;
     let loaded = ScrubProgress::load(&parts.log).await;
     *progress.lock() = loaded;
@@ -80,16 +80,18 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
             next_daily_pass = Instant::now() + PASS_EVERY;
             // If a restart has interrupted a daily pass, this pass continues at the saved position.
             let saved_progress = *progress.lock();
-            Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(saved_progress).await;
+            let kind = PassKind::Daily { bytes_per_second: rate };
+            Pass { raft, parts, shared, kind }.run(saved_progress).await;
         };
         // A request cancels a daily pass that is in progress. The daily pass is not resumed afterwards, because the
         // requested pass has verified everything.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
-            demand = queue.recv() => {
-                let Some(Demand { number, repair }) = demand else { return };
-                Pass { raft, parts, shared, repair, rate: None }.run(ScrubProgress::default()).await;
-                // Demands are numbered. The user waits until the status shows the number of their demand as done.
+            request = queue.recv() => {
+                let Some(PassRequest { number, repair }) = request else { return };
+                let kind = PassKind::Requested { repair };
+                Pass { raft, parts, shared, kind }.run(ScrubProgress::default()).await;
+                // The user waits until the status shows the number of their request as done.
                 status.lock().demand_done = number;
             }
         }

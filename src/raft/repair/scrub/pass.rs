@@ -29,10 +29,24 @@ pub(super) struct Pass<'s> {
     pub(super) parts: &'s Parts,
     /// The status of the scrub, which other tasks read.
     pub(super) shared: &'s ScrubHandle,
-    /// Whether damage is repaired, or only reported.
-    pub(super) repair: bool,
-    /// The bytes per second of the daily pass. `None`: a requested pass, which runs at full speed.
-    pub(super) rate: Option<u64>,
+    pub(super) kind: PassKind,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum PassKind {
+    /// Reads slowly, saves its progress, and repairs damage.
+    Daily { bytes_per_second: u64 },
+    /// Reads at full speed. Without `repair`, it only reports damage.
+    Requested { repair: bool },
+}
+
+impl PassKind {
+    fn repairs(self) -> bool {
+        match self {
+            PassKind::Daily { .. } => true,
+            PassKind::Requested { repair } => repair,
+        }
+    }
 }
 
 /// What has become of a damaged entry or body.
@@ -47,20 +61,7 @@ enum DamageOutcome {
 impl Pass<'_> {
     /// Run the pass to its end, beginning at `from`.
     pub(super) async fn run(&self, from: ScrubProgress) {
-        // Reset the status, except for the two counters that span passes. A pass that continues after a restart has
-        // lost its earlier findings, but has saved how many of them were unrepaired, and counts on from that number.
-        {
-            let mut status = self.shared.status.lock();
-            self.shared.unrepaired.lock().clear();
-            *status = ScrubStatus {
-                running: true,
-                passes: status.passes,
-                demand_done: status.demand_done,
-                damaged: from.unrepaired,
-                ..ScrubStatus::default()
-            };
-        }
-
+        self.reset_status(from);
         self.check_records(from.next.unwrap_or(0)).await;
         self.check_missing_bodies().await;
         self.check_snapshot().await;
@@ -75,6 +76,20 @@ impl Pass<'_> {
         if status.damaged > 0 {
             tracing::warn!("the scrub found {} damaged parts and repaired {} of them", status.damaged, status.mended);
         }
+    }
+
+    /// Reset the status, except for the two counters that span passes. A pass that continues after a restart has lost
+    /// its earlier findings, but has saved how many of them were unrepaired, and counts on from that number.
+    fn reset_status(&self, from: ScrubProgress) {
+        let mut status = self.shared.status.lock();
+        self.shared.unrepaired.lock().clear();
+        *status = ScrubStatus {
+            running: true,
+            passes: status.passes,
+            demand_done: status.demand_done,
+            damaged: from.unrepaired,
+            ..ScrubStatus::default()
+        };
     }
 
     async fn save_progress(&self, progress: ScrubProgress) {
@@ -97,7 +112,7 @@ impl Pass<'_> {
         let last = log.state().last.map_or(u64::MAX, |id| id.index);
         let mut next = log.next_stored(first);
         let mut ahead = ReadAhead::default();
-        let is_daily_pass = self.rate.is_some();
+        let is_daily_pass = matches!(self.kind, PassKind::Daily { .. });
         let mut saved_at = Instant::now();
         while let Some(index) = next.filter(|index| *index <= last) {
             next = log.next_stored(index + 1);
@@ -163,7 +178,8 @@ impl Pass<'_> {
                     self.pace(self.parts.log.body_length(index).unwrap_or(0).into()).await;
                 }
             }
-            if self.repair && has_failed && !has_repaired {
+            let has_only_failed = has_failed && !has_repaired;
+            if self.kind.repairs() && has_only_failed {
                 // No node has sent any body of this batch, so give up. The next pass asks again.
                 return;
             }
@@ -172,15 +188,17 @@ impl Pass<'_> {
 
     /// Repair a damaged entry or body if this pass repairs, and record the finding.
     async fn handle_damage(&self, index: u64, damage: StorageError) -> DamageOutcome {
-        let repaired = if self.repair { self.repair(index, &damage).await } else { false };
-        if !repaired && !is_needed(self.parts, index) {
-            return DamageOutcome::Unneeded;
-        }
-        // A node that is too full to catch up frees bodies that its own state still needs, if the leader calls them
-        // dead: no file refers to them in the leader's newer state. Such a missing body is no damage.
-        let is_missing = matches!(damage, StorageError::NoBody { .. });
-        if !repaired && is_missing && dead_bodies::is_dead(self.parts, index).await {
-            return DamageOutcome::Unneeded;
+        let repaired = self.kind.repairs() && self.repair(index, &damage).await;
+        if !repaired {
+            if !is_needed(self.parts, index) {
+                return DamageOutcome::Unneeded;
+            }
+            // A node that is too full to catch up frees bodies that its own state still needs, if the leader calls them
+            // dead: no file refers to them in the leader's newer state. Such a missing body is no damage.
+            let is_missing = matches!(damage, StorageError::NoBody { .. });
+            if is_missing && dead_bodies::is_dead(self.parts, index).await {
+                return DamageOutcome::Unneeded;
+            }
         }
 
         let mut files = Vec::new();
@@ -213,7 +231,7 @@ impl Pass<'_> {
                 self.shared.status.lock().bytes += bytes;
             }
             Err(damage) => {
-                let repaired = if self.repair { self.rebuild_snapshot().await } else { false };
+                let repaired = self.kind.repairs() && self.rebuild_snapshot().await;
                 tracing::warn!("the scrub found: {damage}; replaced: {repaired}");
                 let finding = Finding { what: damage.to_string(), files: Vec::new(), mended: repaired };
                 add_finding(&mut self.shared.status.lock(), finding);
@@ -223,9 +241,11 @@ impl Pass<'_> {
 
     /// Wait as long as reading so many bytes takes at the rate of this pass.
     async fn pace(&self, bytes: u64) {
-        match self.rate {
-            Some(rate) => tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64)).await,
-            None => tokio::task::yield_now().await,
+        match self.kind {
+            PassKind::Daily { bytes_per_second } => {
+                tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64)).await
+            }
+            PassKind::Requested { .. } => tokio::task::yield_now().await,
         }
     }
 }
