@@ -30,7 +30,7 @@ impl Replica {
     /// or have too many bytes.
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
         // `newest` has the cluster time of the last applied command, and the instant at which this node applied it.
-        let Some(newest) = self.parts.published.stamped() else { return (Vec::new(), WINDOW) };
+        let Some(newest) = self.parts.published.last_stamp() else { return (Vec::new(), WINDOW) };
         // Only entries advance the cluster time, so it does not tell how long ago an entry was made. This node's clock
         // adds the rest: if `newest` was applied 2 s ago, an entry stamped 1 s before `newest` is 3 s old.
         let newest_age = newest.at.elapsed();

@@ -8,7 +8,7 @@
 //!
 //! A leader answers reads by itself while it is *trusted*: while no other node can be elected. It takes each response
 //! to its entries, heartbeats and Raft snapshots as a promise that the responding node elects no other leader for a
-//! fixed time. So this node notes the arrival of such a request in [`Trust`](crate::leases::Trust) before it responds.
+//! fixed time. So this node renews that promise in [`Trust`](crate::leases::Trust) before it responds.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -16,7 +16,7 @@ use crate::base::errors::{STOPPING, unless_stopped};
 use crate::base::syncs::HUNG_TIME;
 use crate::base::types::{AppendRequest, Vote, entry_id, log_id};
 use crate::members::admission::NOT_ADMITTED;
-use crate::members::disks::RECORD_BYTES;
+use crate::members::disks::{EntryContents, RECORD_BYTES};
 use crate::parts::Parts;
 use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
 use crate::repair::{bodies, dead_bodies};
@@ -70,7 +70,7 @@ impl Replica {
         let Parts { log, published, admission, leases, downtime, .. } = &*self.parts;
         Ok(match kind {
             messages::INTRODUCE => {
-                admission.receive(node, messages::header(&message)?)?;
+                admission.record_introduction(node, messages::header(&message)?)?;
                 answer(kind, &admission.introduction())
             }
             messages::VOTE | messages::PRE_VOTE | messages::TRANSFER if !admission.is_admitted() => {
@@ -82,11 +82,11 @@ impl Replica {
             messages::SNAPSHOT_BEGIN => {
                 let begin: messages::SnapshotBegin = messages::header(&message)?;
                 // The response will promise this leader that the node elects no other leader for a while.
-                leases.trust.hear(Vote::from(begin.vote).leader_id);
+                leases.trust.renew_voter_lease(Vote::from(begin.vote).leader_id);
                 answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
             }
             messages::SNAPSHOT_ITEMS | messages::SNAPSHOT_END | messages::SNAPSHOT_PROGRESS => {
-                answer(kind, &self.installer.proceed(node, &message).await?)
+                answer(kind, &self.installer.continue_transfer(node, &message).await?)
             }
             messages::FETCH_BODIES => self.serve_bodies(messages::header(&message)?).await?,
             messages::DEAD_BODIES => {
@@ -119,7 +119,7 @@ impl Replica {
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
             // The leader tells a witness the index up to which it may free all bodies.
             messages::HORIZON => {
-                self.parts.retention.hear(messages::header(&message)?);
+                self.parts.retention.record_horizon(messages::header(&message)?);
                 answer(kind, &())
             }
             messages::FETCH_STATE => self.exports.serve(raft, node, messages::header(&message)?).await?,
@@ -153,7 +153,7 @@ impl Replica {
     async fn accept_transfer(&self, Transfer { from, to, last }: Transfer) -> anyhow::Result<Transferred> {
         let from = Vote::from(from);
         // The leader has ended its leases, so this node may now vote for the successor.
-        self.parts.leases.trust.hand_over(from.leader_id);
+        self.parts.leases.trust.record_hand_over(from.leader_id);
         let request = TransferLeaderRequest::new(from, to, last.map(log_id));
         self.raft.handle_transfer_leader(request).await??;
         Ok(Transferred::Accepted)
@@ -183,11 +183,9 @@ impl Replica {
         // has an uncommitted entry, the leader will send a higher commit index when that entry is committed.
         let will_get_higher_commit = commit.index < last.log_id.index;
         let is_batch_due = commit.index >= published.applied().0 + APPLY_BATCH_ENTRIES;
-        if !will_get_higher_commit || is_batch_due {
-            return false;
-        }
-        let is_state_needed = published.is_awaited() || leases.holds_lease();
-        !is_state_needed
+        let can_wait = will_get_higher_commit && !is_batch_due;
+        let is_state_needed = || published.is_awaited() || leases.holds_lease();
+        can_wait && !is_state_needed()
     }
 
     /// Pass entries or a heartbeat to openraft. Entries get their place in the append queue before this returns.
@@ -195,29 +193,24 @@ impl Replica {
         let raft = self.raft.clone();
         let disks = self.parts.disks.clone();
         // For monitoring and clients: some leader is within reach.
-        self.parts.peers.note_leader_message();
+        self.parts.peers.record_leader_message();
         let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
         // The response will promise this leader that the node elects no other leader for a while.
-        self.parts.leases.trust.hear(request.vote.leader_id);
+        self.parts.leases.trust.renew_voter_lease(request.vote.leader_id);
 
-        // Reserve disk space for the entries. A heartbeat needs none.
-        let bytes = match request.entries.len() {
-            0 => 0,
-            entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,
-        };
-        // Entries without bodies may be deletions that free space, so they may use more of the disk's reserve.
-        let with_bodies = !message.body.is_empty();
-        let Some(reservation) = disks.accept(bytes as u64, with_bodies) else {
+        let contents = if message.body.is_empty() { EntryContents::OnlyCommands } else { EntryContents::WithBodies };
+        let Some(reservation) = disks.accept(bytes_on_disk(message, &request), contents) else {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
 
         // Entries come only on the connection for appends. A request on another connection is a heartbeat, which needs
         // no order, and so bypasses the append queue.
         let parts = self.parts.clone();
-        if purpose != Purpose::Append {
+        let is_heartbeat = purpose != Purpose::Append;
+        if is_heartbeat {
             return async move {
                 let result = timeout(HEARTBEAT_WAIT, raft.append_entries(request)).await??;
                 // With a hung disk, refuse. The leader would otherwise report this node as healthy, and count it for a
@@ -242,5 +235,13 @@ impl Replica {
             Ok(messages::with_report(appended(result.into(), disks.report()), lease_report))
         }
         .boxed()
+    }
+}
+
+/// About how much disk space the entries of a request need. `message` is the encoded request.
+fn bytes_on_disk(message: &Message, request: &AppendRequest) -> u64 {
+    match request.entries.len() {
+        0 => 0,
+        entries => (message.header.len() + message.body.len() + entries * RECORD_BYTES) as u64,
     }
 }

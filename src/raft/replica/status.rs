@@ -91,7 +91,7 @@ impl Replica {
     /// Without `repair`, the pass only reports damage. Returns the number of the pass: the pass is done when the
     /// counter [`crate::ScrubStatus::demand_done`] has reached that number. `None`: too many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
-        self.scrub.demand(repair)
+        self.scrub.request_pass(repair)
     }
 
     /// The bytes that can still be written. A leader returns what the disks of a majority have space for. Any other

@@ -65,7 +65,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
 fn last_message_of_leader(parts: &Parts) -> Option<(LeaderId, Instant)> {
     // The vote is read each time: a node that has voted for a successor meanwhile must not campaign against it.
     let vote = parts.metrics.read(|metrics| metrics.vote);
-    let (leader, arrived_at) = parts.leases.trust.heard()?;
+    let (leader, arrived_at) = parts.leases.trust.last_request()?;
     // openraft calls a vote committed once its candidate is known to have won.
     let is_followed = vote.committed && vote.leader_id == leader;
     (is_followed && leader.node_id != parts.own).then_some((leader, arrived_at))

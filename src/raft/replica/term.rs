@@ -31,7 +31,7 @@ const MORE_TIME: Duration = Duration::from_millis(200);
 impl Replica {
     /// Set the clock from which this node stamps entries in the term of `leader`, which is this node. Must be called
     /// before each stamp, but does its work only once in a term.
-    pub(super) async fn begin_time(&self, leader: LeaderId) -> Result<(), TryError> {
+    pub(super) async fn start_clock_once(&self, leader: LeaderId) -> Result<(), TryError> {
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
@@ -41,7 +41,7 @@ impl Replica {
             return Ok(());
         }
         self.wait_for_own_entry(leader).await?;
-        let confirmed = match self.parts.published.stamped() {
+        let confirmed = match self.parts.published.last_stamp() {
             // There was only a failover, so there is no downtime to ask for.
             Some(last) if self.parts.downtime.has_just_seen(last.term) => None,
             Some(last) => self.time_of_majority(last.term).await,

@@ -26,7 +26,7 @@ impl Replica {
     /// The leader's own clock has run on, and stamps the tick with 160 s. After the tick, the request is late.
     pub(super) async fn tick_if_late(&self, leader: LeaderId, client_time: ClusterTime) -> Result<(), TryError> {
         // A new leader must set its clock for this term before it reads the clock.
-        self.begin_time(leader).await?;
+        self.start_clock_once(leader).await?;
         let applied = self.state().cluster_time();
         // `peek` never returns less than `applied`, so the subtraction below cannot overflow.
         let now = self.clock.peek(leader.term, applied, Instant::now());

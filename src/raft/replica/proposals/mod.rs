@@ -32,6 +32,7 @@ use keelfs_protocol::{BODY_DROPPED, TryError};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
+use space::Space;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::OwnedSemaphorePermit;
@@ -123,16 +124,14 @@ impl Replica {
             // So if the request is too old by this leader's clock, first advance that time with an entry, a *tick*.
             self.tick_if_late(leader, client_time).await?;
         }
-        // After a late attempt, a client sends the command again without its body. Such a repetition is recognized by
-        // an empty body although the command declares one.
-        let repeats_late_attempt = client_time.is_some() && body.is_empty() && request.command.body_length() > 0;
-        if repeats_late_attempt {
-            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
+        if client_time.is_some() && omits_body(&request, &body) {
+            let Some(kept) = self.late_bodies.remove(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
         }
         // The *format* of the state decides which features the cluster may use. A new cluster gets the newest format
         // before its first session, so that even the first client can use all features.
-        if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
+        let opens_first_session = matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused();
+        if opens_first_session {
             // A failure can be ignored: either this request fails as well, or a background task raises the format
             // later.
             let _ = self.raise_format_boxed().await;
@@ -156,15 +155,17 @@ impl Replica {
         if request.command.format() > self.parts.published.state().format() {
             return Ok(Proposed::Refused(Refusal::Unsupported));
         }
-        if let Some(refusal) = self.check_space(&request.command)? {
-            return Ok(Proposed::Refused(refusal));
+        match self.check_space(&request.command) {
+            Space::Enough => {}
+            Space::ClusterFull => return Ok(Proposed::Refused(Refusal::NoSpace)),
+            // This node still leads, but the error makes the client look for a leader, and try again.
+            Space::LeaderFull => return Err(TryError::NotLeader { leader: None }),
         }
-        // Each leader continues the cluster time. If this is the first proposal of the term, set the clock for that.
-        self.begin_time(leader).await?;
+        self.start_clock_once(leader).await?;
         if let Some(client_time) = client_time {
             let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), client_time);
             if !is_in_time {
-                self.late_bodies.keep(&request, body);
+                self.late_bodies.insert(&request, body);
                 return Err(TryError::Late);
             }
         }
@@ -215,7 +216,7 @@ impl Replica {
         };
         let command = payload::stamp(cluster, wall, encoded)?;
         // Some commands, such as the end of a session, set a barrier at their stamp.
-        self.barrier.note(leader.term, &request.command, cluster);
+        self.barrier.raise_for(leader.term, &request.command, cluster);
         Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })
     }
 
@@ -223,6 +224,11 @@ impl Replica {
     fn in_flight(&self) -> u64 {
         PROPOSED_BYTES_MAX.saturating_sub(self.proposed_bytes.available_permits()) as u64
     }
+}
+
+/// Whether the command declares a body, and has come without it. That is how a client repeats a late attempt.
+fn omits_body(request: &Request, body: &Bytes) -> bool {
+    body.is_empty() && request.command.body_length() > 0
 }
 
 /// A deliberate bug for the simulation ([`Bug::CasNotAtomic`]): the leader compares the version of a compare-and-swap

@@ -53,9 +53,7 @@ impl Replica {
             let warnings = Repeated::default();
             loop {
                 until_next(if is_eager { EAGER_INTERVAL } else { INTERVAL }).await;
-                let is_active =
-                    mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= REWRITES_FORMAT;
-                if !is_active {
+                if !self.may_rewrite(mode) {
                     // Forget what the scans have found. If this node leads again, it begins anew.
                     rewriter = None;
                     continue;
@@ -74,6 +72,11 @@ impl Replica {
         })
     }
 
+    /// Whether rewriting is on, this node leads, and the cluster's format has the command `Rewrite`.
+    fn may_rewrite(&self, mode: Rewriting) -> bool {
+        mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= REWRITES_FORMAT
+    }
+
     /// How many bytes this node has rewritten since it started.
     pub fn rewritten_bytes(&self) -> u64 {
         self.rewritten_bytes.load(Relaxed)
@@ -89,7 +92,7 @@ impl Rewriter<'_> {
     /// Scan and rewrite in turns, until no rewrite is due.
     async fn round(&mut self) -> io::Result<()> {
         loop {
-            // Note which entry is applied now. Later scans tell from such notes which files are no longer written.
+            // Later scans tell from these records which files are no longer written.
             self.record_applied();
             // A witness lacks the data that a rewrite copies.
             if self.replica.is_witness() || self.would_fill_witness() {
@@ -97,8 +100,7 @@ impl Rewriter<'_> {
             }
             let evacuation = self.scan_if_due();
             for rewrite in evacuation {
-                // This pace gives each rewrite of an evacuation a pause that is as long as the rewrite took.
-                self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
+                self.rewrite(rewrite, Pace::EVACUATION).await?;
             }
 
             // Rewrite windows until the next scan is due, but allow at least `INTERVAL` for that. If the windows are

@@ -34,6 +34,11 @@ pub(super) struct Pace {
     pub(super) is_busy: bool,
 }
 
+impl Pace {
+    /// Each rewrite of an evacuation gets a pause that is as long as the rewrite took.
+    pub(super) const EVACUATION: Pace = Pace { is_urgent: true, is_busy: false };
+}
+
 impl Rewriter<'_> {
     /// Update the credit after a rewrite of so many bytes. Returns the length of the pause after the rewrite, as a
     /// multiple of the time that the rewrite took.

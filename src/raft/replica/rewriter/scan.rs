@@ -36,8 +36,8 @@ impl Rewriter<'_> {
         // A scan depends on two indexes: the applied entry, and `idle_after`, by which it tells the files that are no
         // longer written. If both are as at the last scan, another scan would find nothing new. But while a disk is
         // short of space, scans go on: space may have been freed, or the next evacuation may have become due.
-        let is_unchanged = current == self.scanned && self.has_space;
-        if began < self.next_scan || is_unchanged {
+        let has_nothing_new = current == self.scanned && self.has_space;
+        if began < self.next_scan || has_nothing_new {
             return Vec::new();
         }
         let evacuation = compute(|| {
@@ -77,10 +77,7 @@ impl Rewriter<'_> {
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
-        // If the last search has found nothing, `nothing_to_evacuate_at` is the entry that was last purged then. The
-        // search is repeated when a further purge brings new candidates.
-        let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
-        if !is_due || log.free_space().with_reserve < RESERVE_BYTES_MIN {
+        if !self.is_evacuation_due(purged) || log.free_space().with_reserve < RESERVE_BYTES_MIN {
             return Vec::new();
         }
 
@@ -89,5 +86,16 @@ impl Rewriter<'_> {
         self.evacuated = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
         self.nothing_to_evacuate_at = rewrites.is_empty().then_some(purged);
         rewrites
+    }
+
+    /// Whether to search for bodies to evacuate. `purged` is the last purged entry.
+    fn is_evacuation_due(&self, purged: LogIndex) -> bool {
+        if self.has_space {
+            return false;
+        }
+        let is_last_evacuation_freed = self.evacuated.is_empty();
+        // After a search that has found nothing, a further purge brings new candidates.
+        let may_find_candidates = self.nothing_to_evacuate_at != Some(purged);
+        is_last_evacuation_freed && may_find_candidates
     }
 }

@@ -25,10 +25,12 @@ use tokio::time::sleep;
 /// How long a change of the voters waits for snapshots, and how often it asks for them.
 const COVER_TIME: Duration = Duration::from_secs(3);
 const COVER_INTERVAL: Duration = Duration::from_millis(100);
+/// Every data node covers this index, and no horizon is below it.
+const LOG_START: LogIndex = LogIndex(0);
 
 impl Replica {
     /// On the leader: raise the horizon again and again.
-    pub(super) async fn advance_horizon(&self) {
+    pub(super) async fn keep_raising_horizon(&self) {
         loop {
             let view = self.next_round().await;
             // After a failure, the next round tries again.
@@ -42,10 +44,8 @@ impl Replica {
         if !view.committed {
             return Ok(());
         }
-        // `newer_snapshots` returns the indexes that are higher than those in the state. It also makes a node begin a
-        // snapshot if the node does not cover `wanted`. Every node covers the index 0, so here no node begins one.
-        let wanted = LogIndex(0);
-        let snapshots = self.newer_snapshots(view, wanted).await;
+        // With this index, no node begins a snapshot. Only those that exist, and are not in the state yet, are found.
+        let snapshots = self.newer_snapshots(view, LOG_START).await;
         // The voters may have changed before this lock is taken. The state machine then refuses the proposed entry.
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
@@ -58,8 +58,8 @@ impl Replica {
             // The highest index that a majority of the voters covers.
             view.voters.reached(covered)
         };
-        // If no majority covers anything, the index 0 leaves the horizon where it is.
-        self.propose_coverage(view, snapshots, horizon.unwrap_or(LogIndex(0))).await
+        // If no majority covers anything, the horizon stays where it is.
+        self.propose_coverage(view, snapshots, horizon.unwrap_or(LOG_START)).await
     }
 
     /// Before a change of the voters, wait until a majority of the future `voters` covers the horizon. Returns a lock,
@@ -70,7 +70,10 @@ impl Replica {
         // An earlier leader may have raised the horizon in an entry that is not applied here yet. So first apply all
         // committed entries. If that takes too long, the horizon is not known, and the change must be tried again.
         let is_state_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
-        while is_state_current && Instant::now() < deadline {
+        if !is_state_current {
+            return Err(MemberError::InProgress);
+        }
+        while Instant::now() < deadline {
             let view = self.view(self.silence_max);
             let horizon = self.state().horizon();
             let voters_covering_horizon = voters.intersection(&view.covering).count();
@@ -102,7 +105,7 @@ impl Replica {
 
     /// On the leader: send the horizon to the witnesses again and again. The log contains the horizon too, but a
     /// witness with a full disk cannot accept the entry that would let it free space.
-    pub(super) async fn announce_horizon(&self) {
+    pub(super) async fn keep_sending_horizon(&self) {
         loop {
             let view = self.next_round().await;
             let peers = &self.parts.peers;

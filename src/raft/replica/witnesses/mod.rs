@@ -76,12 +76,17 @@ impl Replica {
 
     /// Run all background tasks for witnesses, until the future is dropped.
     ///
-    /// Raising the horizon and announcing it are separate tasks. The entry that raises it may wait for a witness whose
+    /// Raising the horizon and sending it are separate tasks. The entry that raises it may wait for a witness whose
     /// disk is full, and that witness must still be told the current horizon, so that it frees space.
     #[inline(never)]
     pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            futures_util::join!(self.advance_horizon(), self.announce_horizon(), self.hand_over(), self.count_kept());
+            futures_util::join!(
+                self.keep_raising_horizon(),
+                self.keep_sending_horizon(),
+                self.hand_over_to_data_node(),
+                self.keep_counting_kept_bytes()
+            );
         })
     }
 
@@ -98,7 +103,7 @@ impl Replica {
 
     /// On a witness that leads: transfer leadership as soon as a data node can take it. A witness usually has the
     /// slowest machine, and cannot defragment files.
-    async fn hand_over(&self) {
+    async fn hand_over_to_data_node(&self) {
         loop {
             self.next_round().await;
             if !self.is_witness() {
@@ -122,7 +127,7 @@ impl Replica {
     }
 
     /// On a witness: keep the number for [`Replica::kept_bytes`] up to date.
-    async fn count_kept(&self) {
+    async fn keep_counting_kept_bytes(&self) {
         // The range of entries whose live bodies were counted last: from just above the horizon to the last applied
         // entry. While that range stays the same, so does the result.
         let mut counted = None;
