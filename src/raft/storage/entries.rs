@@ -8,7 +8,7 @@
 //! its index. The log accepts the copy only if its id, the term and the index, is that of the damaged entry. If that id
 //! is unreadable too, the copy must fit the entries before and after it.
 //!
-//! A starting node needs no copies of damaged entries that its Raft snapshot covers: [`purge_bad`] removes them.
+//! A starting node needs no copies of damaged entries that its Raft snapshot covers: [`purge_unusable`] removes them.
 //!
 //! This file fetches whole entries. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
 
@@ -178,7 +178,7 @@ async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
 ///   committed.
 ///
 /// The purge keeps the bodies to which files refer. A damaged one is repaired when it is read.
-pub async fn purge_bad(log: &Log, snapshot_end: EntryId) -> io::Result<()> {
+pub async fn purge_unusable(log: &Log, snapshot_end: EntryId) -> io::Result<()> {
     let is_purged = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot_end.index);
     let log_fits_snapshot = is_purged || log.entry_id(snapshot_end.index) == Some(snapshot_end);
     let why = if log_fits_snapshot {

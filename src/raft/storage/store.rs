@@ -258,7 +258,7 @@ impl RaftLogStorage<Types> for Store {
         durable(|done| self.parts.log.save_vote(bytes, done)).await?;
         // The election needs further syncs like this one. On slow disks, a new campaign could interrupt it before it
         // has a winner. So `syncs` holds back this node's next campaign for a multiple of the time that this sync took.
-        self.parts.syncs.note_vote(began.elapsed());
+        self.parts.syncs.delay_next_election(began.elapsed());
         Ok(())
     }
 

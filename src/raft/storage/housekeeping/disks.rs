@@ -7,7 +7,7 @@
 use super::task::{Housekeeping, INTERVAL, LastRounds};
 use crate::base::blocking::{blocking, io_error};
 use crate::base::pauses::until_next;
-use crate::members::disks::{Decision, SILENT_AFTER};
+use crate::members::disks::{Decision, SILENT_AFTER, TransferAttempt};
 use crate::members::progress;
 use crate::members::voters::Voters;
 use crate::parts::Parts;
@@ -35,7 +35,7 @@ impl Housekeeping {
             _ => {}
         }
         last.is_full = is_full;
-        last.is_short = self.parts.disks.is_nearly_full();
+        last.is_space_short = self.parts.disks.is_nearly_full();
     }
 
     /// Record for the status how many bytes each member has to catch up. Only a leader knows that.
@@ -45,7 +45,7 @@ impl Housekeeping {
         let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
         // Leave out the members that are full, or have not reported their space lately: they are not catching up.
         lags.retain(|node, _| disks.has_space(*node));
-        catching_up.note_lags(*own, &lags);
+        catching_up.record_lags(*own, &lags);
     }
 
     /// A leader with a full disk transfers leadership to a node with space.
@@ -57,19 +57,14 @@ impl Housekeeping {
             return;
         }
 
-        // A leader tries to hand over only for a limited time, an *attempt*. If no node takes over, it pauses before
-        // the next attempt. An attempt begins in one of two ways:
-        // * This function finds the disk full. `begin_transfer` then returns `true`, except during the pause.
-        // * A proposal has found the disk full, and `is_transferring` reports its attempt. A proposal also counts the
-        //   bytes in flight, so it can find the disk full although this function does not.
         let voters = Voters::of(&metrics.membership_config);
         let bytes_in_flight = 0;
-        let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
-        let is_attempt_running = should_transfer && disks.begin_transfer();
+        let is_requested_here = disks.decide(&voters, bytes_in_flight) == Decision::Transfer
+            && disks.request_transfer() == TransferAttempt::Running;
+        // A proposal also counts the bytes in flight, so it may have requested a transfer although this round has not.
+        let must_transfer = is_requested_here || disks.is_transferring();
         // The successor must be a voter that has responded within `SILENT_AFTER`, and has space.
-        if (is_attempt_running || disks.is_transferring())
-            && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
-        {
+        if must_transfer && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node)) {
             tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
             // The leases that this leader has given must end before another node leads.
             leases.end_promises().await;
@@ -82,7 +77,7 @@ impl Housekeeping {
     ///
     /// A thread of tokio's pool for blocking work ends when it has been idle for a while, and frequent checks in that
     /// pool would prevent that. So only refilling uses the pool. The check opens no file, and runs on this thread.
-    pub(super) async fn keep_reserve(&self) {
+    pub(super) async fn keep_refilling_reserve(&self) {
         let mut appended = self.parts.appended.subscribe();
         loop {
             if self.parts.log.is_reserve_incomplete() {

@@ -41,19 +41,23 @@ impl Housekeeping {
                 until_next(INTERVAL).await;
             }
         };
-        futures_util::join!(rounds, self.keep_reserve(), return_memory());
+        futures_util::join!(rounds, self.keep_refilling_reserve(), return_memory());
+    }
+
+    /// Record when, and at which index, the log has last grown by [`PAUSE_BYTES`]. If that was long ago, writes have
+    /// paused.
+    fn record_growth(&self, last: &mut LastRounds) {
+        if self.parts.log.bytes_since(last.grown_to) >= PAUSE_BYTES {
+            last.grown_at = Instant::now();
+            last.grown_to = self.parts.published.applied().0;
+        }
     }
 
     /// Update what is known about disks and members, and then do the steps that are due.
     async fn round(&self, last: &mut LastRounds) {
         self.measure_disk(last);
-        // Note when, and at which index, the log has last grown by `PAUSE_BYTES`. If that was long ago, writes have
-        // paused.
-        if self.parts.log.bytes_since(last.grown_to) >= PAUSE_BYTES {
-            last.grown_at = Instant::now();
-            last.grown_to = self.parts.published.applied().0;
-        }
-        self.parts.disks.note_witnesses(self.parts.witnesses());
+        self.record_growth(last);
+        self.parts.disks.set_witnesses(self.parts.witnesses());
         // A leader records for the status how far each member lags, and gives up leadership if its own disk is full.
         self.record_lags();
         self.transfer_if_full().await;
@@ -72,7 +76,7 @@ impl Housekeeping {
             let _ = self.raft.trigger().snapshot().await;
         }
 
-        let upto = self.purge_point(snapshot, last.is_short);
+        let upto = self.purge_point(snapshot, last.is_space_short);
         if upto > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
         }

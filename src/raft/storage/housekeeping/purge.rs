@@ -18,11 +18,11 @@ const SHORT_KEEP_ENTRIES: u64 = 10;
 
 impl Housekeeping {
     /// The last entry that may be purged, if the newest snapshot is at the index `snapshot`. Between `keep_entries_min`
-    /// and `keep_entries` entries before it are kept, depending on their size. Only a few are kept if space `is_short`,
-    /// which means that the disk is full or nearly full.
-    pub(super) fn purge_point(&self, snapshot: u64, is_short: bool) -> u64 {
+    /// and `keep_entries` entries before it are kept, depending on their size. Only a few are kept if
+    /// `is_space_short`, which means that the disk is full or nearly full.
+    pub(super) fn purge_point(&self, snapshot: u64, is_space_short: bool) -> u64 {
         let end = snapshot.min(self.parts.published.applied().0);
-        if is_short {
+        if is_space_short {
             return end.saturating_sub(SHORT_KEEP_ENTRIES.min(self.tuning.keep_entries_min));
         }
         // A binary search between the two limits, for the first index after which the log has at most `keep_bytes`.

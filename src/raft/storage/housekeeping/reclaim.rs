@@ -7,7 +7,7 @@
 //!
 //! A witness also reclaims all bodies up to its *horizon*, the index up to which enough data nodes have them.
 
-use super::task::{Housekeeping, LastReclaim, LastRounds, PAUSE_TIME};
+use super::task::{Housekeeping, LastReclaim, LastRounds, PAUSE_TIME, WorkLeft};
 use crate::base::blocking::{blocking, io_error};
 use keelfs_fs::LogIndex;
 use keelfs_log::Compaction;
@@ -21,35 +21,58 @@ const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often space is reclaimed while it is short.
 const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Why space should be reclaimed, the most urgent reason first.
+enum Reason {
+    SpaceIsShort,
+    /// This node is a witness, and its horizon has risen.
+    NewHorizon,
+    UnfinishedCompaction,
+    /// Writes have paused, and nothing was reclaimed since.
+    NewPause,
+    Routine,
+}
+
+impl Reason {
+    /// The least time since the last reclaiming. Reclaiming looks at all bodies, so each interval grows with the time
+    /// that it `took` last.
+    fn interval(self, took: Duration) -> Duration {
+        match self {
+            Reason::SpaceIsShort => SHORT_RECLAIM_INTERVAL.max(10 * took),
+            Reason::NewHorizon => took,
+            Reason::UnfinishedCompaction => COMPACT_INTERVAL.max(2 * took),
+            Reason::NewPause => 10 * took,
+            Reason::Routine => RECLAIM_INTERVAL.max(50 * took),
+        }
+    }
+}
+
 impl Housekeeping {
     /// Whether to reclaim space in this round of housekeeping. The caller also reclaims after each new purge.
     pub(super) fn reclaim_is_due(&self, last: &LastRounds) -> bool {
         let reclaimed = &last.reclaimed;
-        // Writes count as paused from `PAUSE_TIME` after the log last grew much, which was at `grown_at`. The pause is
-        // new if nothing was reclaimed since it began to count.
-        let is_new_pause = last.have_writes_paused() && reclaimed.at < last.grown_at + PAUSE_TIME;
+        let WorkLeft { can_compact_more, kept_for_backups } = reclaimed.work_left;
+        let pause_counts_from = last.grown_at + PAUSE_TIME;
+        let is_new_pause = last.have_writes_paused() && reclaimed.at < pause_counts_from;
         // `first_needed` is the index after the horizon on a witness, and always 0 on a data node.
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
+        let has_new_entries = self.parts.published.applied() > reclaimed.applied;
 
-        // The first reason that applies chooses the interval since the last reclaiming. Reclaiming looks at all bodies,
-        // so each interval grows with the time that it took last.
-        let interval = if last.is_short {
-            SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took)
+        let has_work_left = can_compact_more || kept_for_backups;
+        let has_new_work = is_new_pause || has_new_horizon || has_new_entries;
+        let has_work = has_work_left || has_new_work;
+
+        let reason = if last.is_space_short {
+            Reason::SpaceIsShort
         } else if has_new_horizon {
-            reclaimed.took
-        } else if reclaimed.can_compact_more {
-            COMPACT_INTERVAL.max(2 * reclaimed.took)
+            Reason::NewHorizon
+        } else if can_compact_more {
+            Reason::UnfinishedCompaction
         } else if is_new_pause {
-            10 * reclaimed.took
+            Reason::NewPause
         } else {
-            RECLAIM_INTERVAL.max(50 * reclaimed.took)
+            Reason::Routine
         };
-
-        let has_changed = self.parts.published.applied() > reclaimed.applied;
-        // A backup can end without any new entry, and the bodies that were kept for it can then be reclaimed.
-        let has_work_left = reclaimed.can_compact_more || reclaimed.kept_for_backups;
-        let has_new_work = is_new_pause || has_new_horizon || has_changed;
-        (has_work_left || has_new_work) && reclaimed.at.elapsed() >= interval
+        has_work && reclaimed.at.elapsed() >= reason.interval(reclaimed.took)
     }
 
     /// Reclaim the space of the bodies to which no file refers.
@@ -83,19 +106,18 @@ impl Housekeeping {
             };
             let can_compact_more = log.reclaim_with(&is_live, compaction).map_err(io_error);
             drop(space);
-            Ok((can_compact_more?, kept_for_backups.get()))
+            Ok(WorkLeft { can_compact_more: can_compact_more?, kept_for_backups: kept_for_backups.get() })
         });
         // After a failure, whatever work was left before is still left.
-        let (can_compact_more, kept_for_backups) = reclaimed.await.unwrap_or_else(|e| {
+        let work_left = reclaimed.await.unwrap_or_else(|e| {
             tracing::error!("cannot reclaim space: {e}");
-            (last.reclaimed.can_compact_more, last.reclaimed.kept_for_backups)
+            last.reclaimed.work_left
         });
 
-        if last.is_full && kept_for_backups {
+        if last.is_full && work_left.kept_for_backups {
             tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
             self.parts.views.end_all();
         }
-        last.reclaimed =
-            LastReclaim { at, applied, first_needed, took: at.elapsed(), can_compact_more, kept_for_backups };
+        last.reclaimed = LastReclaim { at, applied, first_needed, took: at.elapsed(), work_left };
     }
 }

@@ -32,7 +32,7 @@ impl Housekeeping {
     /// Whether to begin a snapshot now. `snapshot` is the index of the newest one.
     pub(super) fn snapshot_is_due(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let log_bytes = self.parts.log.bytes_since(snapshot);
-        if last.is_short {
+        if last.is_space_short {
             return self.snapshot_is_due_while_short(log_bytes, last);
         }
         let state = self.parts.published.state();
@@ -83,11 +83,11 @@ impl Housekeeping {
         // A snapshot contains only applied entries. So a new one helps only if the entry of the current membership is
         // after the old snapshot, and is applied already.
         let has_changed_since_snapshot = (snapshot + 1..=published.applied().0).contains(&membership_index);
-        // The comparison below reads the disk. So `same_address` remembers a snapshot and a membership that were found
-        // to give this node the same address, and later rounds skip that pair.
+        let may_be_stale = metrics.state.is_leader() && has_changed_since_snapshot;
+        // The comparison below reads the disk, so a pair of a snapshot and a membership that agree is not read again.
         let indexes = ComparedIndexes { snapshot, membership: membership_index };
         let is_known_to_agree = last.same_address == Some(indexes);
-        if !metrics.state.is_leader() || !has_changed_since_snapshot || is_known_to_agree {
+        if !may_be_stale || is_known_to_agree {
             return false;
         }
 

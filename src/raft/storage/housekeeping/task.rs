@@ -41,8 +41,8 @@ pub(super) struct LastRounds {
     pub(super) same_address: Option<ComparedIndexes>,
     /// The disk was full at the last check.
     pub(super) is_full: bool,
-    /// Space was short at the last check: the disk was full or nearly full.
-    pub(super) is_short: bool,
+    /// The disk was full or nearly full at the last check.
+    pub(super) is_space_short: bool,
     /// When the log had last grown by [`PAUSE_BYTES`].
     pub(super) grown_at: Instant,
     /// The index that was applied at `grown_at`.
@@ -52,14 +52,8 @@ pub(super) struct LastRounds {
 impl LastRounds {
     /// For a task that starts at the time `at`, when the entry `applied` is applied.
     pub(super) fn new(at: Instant, applied: LogIndex) -> LastRounds {
-        let reclaimed = LastReclaim {
-            at,
-            applied,
-            first_needed: LogIndex(0),
-            took: Duration::ZERO,
-            can_compact_more: false,
-            kept_for_backups: false,
-        };
+        let work_left = WorkLeft::default();
+        let reclaimed = LastReclaim { at, applied, first_needed: LogIndex(0), took: Duration::ZERO, work_left };
         LastRounds {
             purged: 0,
             reclaimed,
@@ -67,7 +61,7 @@ impl LastRounds {
             due_since: None,
             same_address: None,
             is_full: false,
-            is_short: false,
+            is_space_short: false,
             grown_at: at,
             grown_to: applied.0,
         }
@@ -94,9 +88,15 @@ pub(super) struct LastReclaim {
     /// the index up to which enough data nodes have them, so on a witness this is the next index.
     pub(super) first_needed: LogIndex,
     pub(super) took: Duration,
+    pub(super) work_left: WorkLeft,
+}
+
+/// What a later reclaiming can do even without any new entry.
+#[derive(Clone, Copy, Default)]
+pub(super) struct WorkLeft {
     /// Reclaiming also *compacts* nearly empty segments, by moving their remaining bodies. It moves only a limited
     /// number of bytes at a time, and has left some for the next time.
     pub(super) can_compact_more: bool,
-    /// Some bodies were kept only because backups read them.
+    /// Some bodies were kept only because backups read them. They can be reclaimed when those backups have ended.
     pub(super) kept_for_backups: bool,
 }

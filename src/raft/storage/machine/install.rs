@@ -46,7 +46,7 @@ impl Machine {
         self.parts.published.history.restart(state.applied());
         // Tell the leases that the state was replaced, so that no client keeps an answer that the new state outdates.
         if let Some(last) = &meta.last_log_id {
-            self.parts.leases.replace(entry_id(*last));
+            self.parts.leases.skip_to_snapshot(entry_id(*last));
         }
         self.state = state;
         self.meta = meta.clone();

@@ -74,7 +74,7 @@ impl Machine {
         if let Some(last) = &self.meta.last_log_id {
             let term = last.leader_id.term;
             let cluster = self.state.cluster_time();
-            self.parts.published.note_stamp(published::LastStamp { index: 0, term, cluster, at: Instant::now() });
+            self.parts.published.set_last_stamp(published::LastStamp { index: 0, term, cluster, at: Instant::now() });
         }
     }
 
@@ -91,7 +91,7 @@ impl Machine {
                     tokio::spawn(free_later(self.state.clone()));
                 }
                 let outcome = self.state.apply(stamp, request, body_length(&proposal.body).into());
-                self.parts.published.note_stamp(published::LastStamp {
+                self.parts.published.set_last_stamp(published::LastStamp {
                     index: index.0,
                     term: entry.log_id.leader_id.term,
                     cluster: self.state.cluster_time(),
@@ -159,8 +159,7 @@ impl Machine {
         if !hashes.is_empty() {
             self.parts.published.publish(&self.state, &hashes);
             self.parts.published.history.add(events, self.state.applied());
-            // This applies no entry. It tells the leases that a new state is published.
-            self.parts.leases.apply();
+            self.parts.leases.forget_applied();
         }
         for (responder, applied) in replies {
             responder.send(applied);
