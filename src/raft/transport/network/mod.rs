@@ -116,7 +116,7 @@ impl Connection {
         // message, record how far this request lets the follower apply: up to the commit index, but not beyond `last`,
         // where the follower's log ends after this request. If either of the two is `None`, so is the minimum.
         if let Some(applicable) = request.leader_commit.min(last) {
-            self.parts.leases.note_told(self.node, applicable.index);
+            self.parts.leases.mark_told(self.node, applicable.index);
         }
 
         let message = messages::append_message(&request).map_err(unreachable)?;
@@ -129,10 +129,10 @@ impl Connection {
         Ok(async move {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
-            parts.disks.receive(node, disk);
+            parts.disks.record_report(node, disk);
             // A follower with a lease reports which entries it has heard.
             if let Some(report) = messages::report(&response) {
-                parts.leases.hear(node, &report);
+                parts.leases.record_report(node, &report);
             }
             // A follower with a full disk counts as unreachable, so that openraft waits before it tries again.
             answer.result(previous, last).map_err(|why| unreachable(format!("node {node} {why}")))
