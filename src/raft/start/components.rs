@@ -63,7 +63,7 @@ pub(super) async fn create_parts(
     // The log may still have entries that the Raft snapshot covers. Purge them if one is damaged, or if they contradict
     // the Raft snapshot, as after a crash between installing a peer's Raft snapshot and purging the log.
     if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
-        entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
+        entries::purge_unusable(&log, snapshot).await.context("cannot purge the log")?;
     }
     // The state records the starts of all nodes. From now on, the admission checks each connecting node against these
     // records. `set` cannot fail, because this is the first call on a new cell.

@@ -17,6 +17,7 @@
 use crate::base::errors::ReplicaFailure;
 use crate::base::settings::{Timing, Tuning};
 use crate::base::types::RoleMetrics;
+use crate::members::admission::AdmissionOutcome;
 use crate::parts::Parts;
 use crate::repair::{compare, dead_bodies};
 use crate::replica::{hung_disk, succession};
@@ -55,10 +56,12 @@ pub(super) fn spawn_tasks(
 /// introducing the process to the members: if the node was removed, the process learns that from their rejection.
 async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let Parts { own, peers, admission, .. } = &*parts;
-    let is_admitted = admission.be_admitted(peers, *own).await;
-    if is_admitted {
-        raft.runtime_config().elect(true);
-        admission.keep_introducing(peers, *own).await;
+    match admission.ask_for_admission(peers, *own).await {
+        AdmissionOutcome::Admitted => {
+            raft.runtime_config().elect(true);
+            admission.keep_introducing(peers, *own).await;
+        }
+        AdmissionOutcome::Rejected => {}
     }
 }
 

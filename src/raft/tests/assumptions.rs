@@ -15,7 +15,7 @@ async fn openraft_answers_nothing_while_a_vote_is_saved() {
     let replica = cluster.leader().await;
     let other_leader = Vote::new_committed(1000, 2);
     let trusted_until = Instant::now() + TIMING.election_max;
-    replica.leases().trust.hear(other_leader.leader_id);
+    replica.leases().trust.renew_voter_lease(other_leader.leader_id);
     let heartbeat = || AppendRequest { vote: other_leader, prev_log_id: None, entries: vec![], leader_commit: None };
     let own_vote = loop {
         match replica.raft.append_entries(heartbeat()).await.unwrap() {
@@ -48,7 +48,7 @@ async fn openraft_dates_a_quorum_by_the_sending_of_its_requests() {
             let time = acknowledged();
             // The clock is read before the age is, so a delay makes the result earlier.
             let dated = Instant::now() - time.elapsed();
-            let (_, arrived) = follower.leases().trust.heard().unwrap();
+            let (_, arrived) = follower.leases().trust.last_request().unwrap();
             assert!(dated <= arrived, "a round is dated {:?} after its arrival", dated - arrived);
         }
     }

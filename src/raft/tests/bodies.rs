@@ -4,7 +4,7 @@ use super::*;
 use crate::base::blocking::durable;
 use crate::members::retention::Retention;
 use crate::peers::messages::{FETCH_BODIES, FetchedBody};
-use crate::repair::bodies::Fetcher;
+use crate::repair::bodies::{FetchReason, Fetcher};
 use keelfs_log::{Body, EntryId, Threading};
 use parking_lot::Mutex;
 
@@ -47,7 +47,7 @@ fn identity(node: NodeId) -> Identity {
 fn fetcher(log: &Log, sources: Vec<(NodeId, SocketAddr)>) -> Fetcher {
     let (members, admission) = (BTreeMap::<NodeId, SocketAddr>::new(), Arc::<AdmissionControl>::default());
     let peers = Arc::new(Peers::new(identity(2), members, admission, SharedMetrics::default()));
-    Fetcher { log: log.clone(), peers, sources, is_repair: false }
+    Fetcher { log: log.clone(), peers, sources, reason: FetchReason::Snapshot }
 }
 
 fn open(disk: &SimulatedDisk) -> Log {
