@@ -45,25 +45,33 @@ impl State {
         Some(session)
     }
 
-    /// Begin or change the delegation of a session, or end it with `None`. Does nothing if the session does not exist.
-    pub(crate) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
-        let Some(session) = self.sessions.get(&id) else { return };
-        // A delegation has its own lifetime, so the deadline of the session may change. The old deadline leaves the
-        // index here, and the new one is inserted at the end.
-        self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
+    /// Begin or change the delegation of a session. Does nothing if the session does not exist.
+    pub(crate) fn put_delegation(&mut self, id: SessionId, delegation: Delegation) {
+        self.change_delegation(id, |delegations| {
+            delegations.active.insert(id, delegation);
+        });
+    }
 
-        let Delegations { active, shares, .. } = &mut self.delegations;
-        if let Some(delegation) = delegation {
-            active.insert(id, delegation);
-        } else if active.contains(&id) {
+    /// End the delegation of a session, if the session exists and has one.
+    pub(crate) fn end_delegation(&mut self, id: SessionId) {
+        self.change_delegation(id, |Delegations { active, shares, .. }| {
+            if !active.contains(&id) {
+                return;
+            }
             active.remove(&id);
             // `shares` marks the inodes that each delegation involves, so the shares of this session must go too. The
             // map is ordered by inode, and they are scattered over it. So it is built anew from the other shares.
             let old_shares = std::mem::take(shares);
             let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
             shares.extend(of_others.map(|(key, share)| (*key, *share)));
-        }
+        });
+    }
 
+    /// Call `change` if the session exists, and index its deadline anew, because a delegation has its own lifetime.
+    fn change_delegation(&mut self, id: SessionId, change: impl FnOnce(&mut Delegations)) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
+        change(&mut self.delegations);
         self.derived.session_deadlines.insert((self.deadline_of(id, session), id));
     }
 

@@ -137,7 +137,7 @@ impl<Tree: Clone> Snapshots<Tree> {
     }
 
     /// Remove the scheduled snapshots up to the index `through`, except those in `spared`.
-    pub fn give_up(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
+    pub fn remove_expendable(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
         self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
 
@@ -154,7 +154,7 @@ impl<Tree: Clone> Snapshots<Tree> {
     }
 
     /// Add to [`Counters::shared_extents`] that so many extents were copied from one file to another.
-    pub fn note_shared(&mut self, extents: usize) {
+    pub fn count_shared_extents(&mut self, extents: usize) {
         if !self.list.is_empty() {
             self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);
         }

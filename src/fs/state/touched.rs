@@ -35,6 +35,9 @@ pub enum Object {
 /// Stands for all snapshots, and for everything in them.
 pub(crate) const SNAPSHOTS: Object = Object::Inode(Ino::SNAPSHOTS);
 
+/// An answer must not be cached.
+struct Uncacheable;
+
 impl Command {
     /// What this command touches. `None` if the command alone does not tell, as for the end of a session. Then
     /// [`State::touched`] has the answer.
@@ -115,32 +118,36 @@ impl State {
     /// What an answer of this state depends on. `None` means that the answer must not be cached: it depends on the
     /// time, on too many objects, or on an inode that this state does not have.
     pub fn dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Option<Vec<Object>> {
+        self.list_dependencies(query, answer).ok()
+    }
+
+    fn list_dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Result<Vec<Object>, Uncacheable> {
         let is_about_snapshots =
             || matches!(query, Query::Snapshots { .. }) || query.inode().and_then(Ino::snapshot).is_some();
         let mut found = Vec::new();
         match (query, answer) {
             // The inode may be created later, and a command such as `Make` does not touch the inode that it creates.
-            (_, Err(Refusal::NoSuchInode)) => return None,
+            (_, Err(Refusal::NoSuchInode)) => return Err(Uncacheable),
             _ if is_about_snapshots() => found.push(SNAPSHOTS),
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
                 found.extend([Object::Name(*parent, name.clone()), missing_names(*parent)]);
             }
-            // `add_inode` covers all names of the inode, and so also the name that a lookup has asked for.
+            // All names of the inode are covered, and so also the name that a lookup has asked for.
             (Query::Lookup { .. } | Query::Attributes { .. }, Ok(Answer::Attributes(attributes))) => {
-                self.add_inode(attributes.ino, &mut found)?;
+                self.add_inode_and_names(attributes.ino, &mut found)?;
             }
             (Query::Parent { ino }, Ok(Answer::Attributes(parent))) => {
-                self.add_inode(*ino, &mut found)?;
-                self.add_inode(parent.ino, &mut found)?;
+                self.add_inode_and_names(*ino, &mut found)?;
+                self.add_inode_and_names(parent.ino, &mut found)?;
             }
             (Query::ReadDirectory { ino, .. }, Ok(Answer::Directory { entries, .. })) => {
-                self.add_inode(*ino, &mut found)?;
+                self.add_inode_and_names(*ino, &mut found)?;
                 let inodes: BTreeSet<Ino> = entries.iter().map(|entry| entry.attributes.ino).collect();
                 for listed in inodes {
-                    self.add_inode(listed, &mut found)?;
+                    self.add_inode_and_names(listed, &mut found)?;
                 }
             }
-            (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return None,
+            (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return Err(Uncacheable),
             (Query::Xattr { ino, .. }, Ok(_) | Err(Refusal::NoSuchXattr))
             | (
                 Query::ReadLink { ino }
@@ -149,15 +156,14 @@ impl State {
                 | Query::Seek { ino, .. }
                 | Query::EmptyBlock { ino, .. },
                 Ok(_),
-            ) => self.add_inode(*ino, &mut found)?,
-            // All other queries and refusals are not cached.
-            _ => return None,
+            ) => self.add_inode_and_names(*ino, &mut found)?,
+            _ => return Err(Uncacheable),
         }
-        Some(found)
+        Ok(found)
     }
 
-    /// Add to `found` what an answer about this inode depends on. `None` if there are too many objects.
-    fn add_inode(&self, ino: Ino, found: &mut Vec<Object>) -> Option<()> {
+    /// Add to `found` what an answer about this inode depends on. Fails if there are too many objects.
+    fn add_inode_and_names(&self, ino: Ino, found: &mut Vec<Object>) -> Result<(), Uncacheable> {
         found.push(Object::Inode(ino));
         let mut names = self.links_of(ino);
         found.extend(names.by_ref().take(DEPENDENT_NAMES_MAX).map(|(parent, name)| Object::Name(parent, name)));
@@ -165,9 +171,9 @@ impl State {
         // The remaining names are represented by their directories.
         if let Some((next_directory, _)) = names.next() {
             let directories = self.derived.parents_from(ino, next_directory).map(Object::Inode);
-            found.extend(at_most(DEPENDENT_DIRECTORIES_MAX, directories)?);
+            found.extend(at_most(DEPENDENT_DIRECTORIES_MAX, directories).ok_or(Uncacheable)?);
         }
-        (found.len() <= OBJECTS_MAX).then_some(())
+        if found.len() <= OBJECTS_MAX { Ok(()) } else { Err(Uncacheable) }
     }
 
     /// Whether this inode exists, and has no extended attributes, which include access lists. The inode may be in a

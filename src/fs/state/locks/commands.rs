@@ -49,7 +49,7 @@ impl Locks {
             // Unlocking what is not locked succeeds, as in `fcntl(2)`.
             None => {}
             // Unlocking the middle of a range leaves two ranges, for which there may be no space.
-            Some(locks) if locks.cannot_split(request) => return Err(Refusal::TooManyLocks),
+            Some(locks) if locks.unlock_would_exceed_limit(request) => return Err(Refusal::TooManyLocks),
             Some(_) => self.change(ino, |locks| locks.unlock(request)),
         }
         Ok(Reply::Done)

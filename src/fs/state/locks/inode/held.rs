@@ -156,7 +156,7 @@ impl InodeLocks {
     }
 
     /// Whether an unlock of this range would split a held range and exceed the limit.
-    pub fn cannot_split(&self, request: &LockHolder) -> bool {
+    pub fn unlock_would_exceed_limit(&self, request: &LockHolder) -> bool {
         let would_split = |held: &HeldLock| {
             let LockRange { start, end } = held.lock.range;
             same_owner(&held.lock, request) && start < request.range.start && request.range.end < end
