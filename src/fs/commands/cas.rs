@@ -18,6 +18,9 @@ use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
 
+/// As an expected version, this demands that the file does not exist.
+const NO_FILE: LogIndex = LogIndex(0);
+
 /// The arguments of [`Command::Put`](crate::Command::Put) without the content: which file gets the content, and under
 /// which condition.
 #[derive(Clone, Copy)]
@@ -113,32 +116,37 @@ impl State {
     pub(super) fn file_to_put(&mut self, entry: &Entry, target: PutTarget, length: u64) -> Result<Ino, Refusal> {
         let PutTarget { parent, name, expected, expiry, mode } = target;
         let directory = self.linked_directory(parent)?.clone();
-        match (self.dentry(parent, name), expected) {
-            (Some(dentry), _) => {
-                let file = self.file(dentry.ino)?;
-                check_version(file, expected)?;
-                self.check_quotas_for_data(dentry.ino, length, file.allocated())?;
-
-                let was_temporary = file.expires_inside();
-                self.change_deadline(entry, dentry.ino, expiry);
-                // If `expiry` is `Clear`, the file has just lost its deadline. But a put must not make a file in a
-                // folder for temporary files permanent. So such a file gets the deadline that a new file there would
-                // get. The call does nothing if the file still has a deadline.
-                if was_temporary {
-                    self.inherit_folder_deadline(entry, parent, dentry.ino);
-                }
-                Ok(dentry.ino)
-            }
-            (None, Expected::Version(version)) if version != LogIndex(0) => Err(Refusal::NoSuchName),
-            (None, _) => {
-                self.check_quotas_for_name(parent, Total::file(length))?;
-                // A put has no umask: the client sends the mode that it wants.
-                let requested = RequestedMode { mode, umask: 0 };
-                let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
-                self.set_first_deadline(entry, ino, expiry);
-                Ok(ino)
-            }
+        if let Some(dentry) = self.dentry(parent, name) {
+            self.prepare_put_into(entry, dentry.ino, target, length)?;
+            return Ok(dentry.ino);
         }
+
+        let expects_a_file = matches!(expected, Expected::Version(version) if version != NO_FILE);
+        if expects_a_file {
+            return Err(Refusal::NoSuchName);
+        }
+        self.check_quotas_for_name(parent, Total::file(length))?;
+        // A put has no umask: the client sends the mode that it wants.
+        let requested = RequestedMode { mode, umask: 0 };
+        let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
+        self.set_first_deadline(entry, ino, expiry);
+        Ok(ino)
+    }
+
+    /// [`State::file_to_put`] for a file that exists.
+    fn prepare_put_into(&mut self, entry: &Entry, ino: Ino, target: PutTarget, length: u64) -> Result<(), Refusal> {
+        let file = self.file(ino)?;
+        check_version(file, target.expected)?;
+        self.check_quotas_for_data(ino, length, file.allocated())?;
+
+        let was_temporary = file.expires_inside();
+        self.change_deadline(entry, ino, target.expiry);
+        // A put must not make a file in a folder for temporary files permanent. So if `ExpiryChange::Clear` has just
+        // removed the file's deadline, the file gets the one that a new file there would get.
+        if was_temporary {
+            self.inherit_folder_deadline(entry, target.parent, ino);
+        }
+        Ok(())
     }
 }
 
@@ -146,7 +154,7 @@ impl State {
 fn check_version(inode: &Inode, expected: Expected) -> Result<(), Refusal> {
     match expected {
         Expected::Anything => Ok(()),
-        Expected::Version(LogIndex(0)) => Err(Refusal::NameTaken),
+        Expected::Version(NO_FILE) => Err(Refusal::NameTaken),
         Expected::Version(version) if version == inode.version => Ok(()),
         Expected::Version(_) => Err(Refusal::VersionMismatch { current: inode.version }),
     }

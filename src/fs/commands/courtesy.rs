@@ -26,18 +26,26 @@ impl State {
     /// Whether the leader should let this session live on while it is overdue: it is the session of a mount, and no
     /// other client needs its delegation, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
-        // A session with a delegation counts as a mount even if it has not registered, because mounts of earlier
-        // releases never register. So `courtesies` is not consulted for such a session. A client that needs one of its
-        // inodes, or tries one of its locks, recalls the delegation instead, and that ends the courtesy.
-        let is_granted = match self.delegations.active.get(&session) {
-            Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
-            None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
-        };
+        if !self.has_courtesy(session) {
+            return false;
+        }
         let has_other_waiters = |ino| self.locks.waiting(ino).any(|waiter| waiter.session != session);
         // An ephemeral file tells other clients that its owner runs, and they may watch the file without any request.
         // So the file always counts as needed: it must disappear in time.
         let has_ephemerals = || self.derived.ephemerals_of(session).next().is_some();
-        is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && !has_ephemerals()
+        let is_needed = self.locks.inodes_of(session).any(has_other_waiters) || has_ephemerals();
+        !is_needed
+    }
+
+    /// Whether this is the session of a mount, and its courtesy is not withdrawn.
+    fn has_courtesy(&self, session: SessionId) -> bool {
+        match self.delegations.active.get(&session) {
+            // A session with a delegation counts as a mount even if it has not registered, because mounts of earlier
+            // releases never register. A client that needs one of its inodes, or tries one of its locks, withdraws the
+            // courtesy by recalling the delegation.
+            Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
+            None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
+        }
     }
 
     /// Whether the format of the state lets an idle cluster make fewer renewals and ticks.
@@ -46,21 +54,22 @@ impl State {
     }
 
     /// Whether a mount may rely on courtesy, and renew this session seldom.
-    ///
-    /// Such a mount is overdue most of the time, although it is alive. So its session must hold nothing:
-    ///
-    /// * No delegation and no lock, because any client that asked for one of them would end the session.
-    /// * No orphan that it may have open (`holds_of`), because the orphan is not deleted until the mount reports.
-    /// * No record of a fenced program, because `keelfs status` hides those records while a mount is overdue.
     pub fn may_idle(&self, session: SessionId) -> bool {
+        self.allows_idling() && self.deserves_courtesy(session) && !self.holds_anything(session)
+    }
+
+    /// An idle mount is overdue most of the time, although it is alive. So its session must hold none of these:
+    ///
+    /// * A delegation or a lock, because any client that asked for one of them would end the session.
+    /// * An orphan that it may have open (`holds_of`), because the orphan is not deleted until the mount reports.
+    /// * The record of a fenced program, because `keelfs status` hides those records while a mount is overdue.
+    fn holds_anything(&self, session: SessionId) -> bool {
         // An incident is the record of a program that a mount has either restarted or fenced.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
-        self.allows_idling()
-            && self.deserves_courtesy(session)
-            && !self.delegations.active.contains(&session)
-            && self.locks.inodes_of(session).next().is_none()
-            && self.holds_of(session).next().is_none()
-            && !fenced.any(|(_, incident)| incident.session == session)
+        self.delegations.active.contains(&session)
+            || self.locks.inodes_of(session).next().is_some()
+            || self.holds_of(session).next().is_some()
+            || fenced.any(|(_, incident)| incident.session == session)
     }
 
     /// The sessions that [may idle](State::may_idle), and when each was last renewed.
@@ -93,13 +102,13 @@ impl State {
 
     /// Withdraw the courtesy of this session if its mount is overdue, so that the leader ends the session.
     pub(super) fn withdraw_courtesy(&mut self, session: SessionId) {
-        if self.courtesy_in_use(session).is_some() {
+        if self.courtesy_if_overdue(session).is_some() {
             self.outages.courtesies.insert(session, Courtesy::Withdrawn);
         }
     }
 
     /// The courtesy of an overdue mount. `None` if the session is not that of a mount, or is not overdue.
-    pub(super) fn courtesy_in_use(&self, session: SessionId) -> Option<Courtesy> {
+    pub(super) fn courtesy_if_overdue(&self, session: SessionId) -> Option<Courtesy> {
         self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
     }
 
@@ -114,14 +123,16 @@ impl State {
     /// An overdue session with neither a delegation nor a courtesy gives `None`, because the leader ends it anyway.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
-        if self.format < COURTESY_FORMAT || holder == wanted.session || !self.is_overdue(holder) {
+        let is_other_session = holder != wanted.session;
+        let may_be_recalled = self.format >= COURTESY_FORMAT && is_other_session && self.is_overdue(holder);
+        if !may_be_recalled {
             return None;
         }
 
         let cause = Cause::Inode(ino);
         // `Blocked` identifies a delegation by a log index. For a courtesy, that field has the id of the session, which
         // is the index of the entry that has opened the session.
-        let courtesy = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
+        let courtesy = self.courtesy_if_overdue(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
         self.delegations.blocked(holder, cause).or(courtesy)
     }
 }

@@ -45,6 +45,14 @@ const INODE_NUMBERS_AT_ONCE: u64 = 4096;
 /// What one delegation reserves in one quota.
 const RESERVE: Total = Total { files: 2 * QUEUE_CHANGES_MAX as u64, bytes: 2 * QUEUE_BYTES_MAX as u64 };
 
+/// What a delegation must get to borrow one more inode.
+struct Addition {
+    /// The inode and the directories above it, as far as the delegation has no share in them yet.
+    new_shares: Vec<Ino>,
+    /// Those of `new_shares` that have a quota, in which the delegation needs a reserve.
+    new_quotas: Vec<Ino>,
+}
+
 impl State {
     /// Lend the session those inodes of the grant that it can have now, and give its queue numbers for new inodes.
     pub(super) fn grant(&mut self, entry: &Entry, grant: &Grant, queue: &mut Queue) {
@@ -69,7 +77,7 @@ impl State {
         if delegation.shares == 0 {
             return;
         }
-        self.put_delegation(entry.session, Some(delegation));
+        self.put_delegation(entry.session, delegation);
         if queue.numbers.is_empty() {
             queue.numbers = self.next_ino..self.next_ino.saturating_add(INODE_NUMBERS_AT_ONCE);
             self.next_ino = queue.numbers.end;
@@ -102,30 +110,23 @@ impl State {
 
     /// The delegation that a grant adds to: the current one of the session, or a new one. `None` if the current
     /// delegation is recalled, or if none may begin now.
-    fn delegation_for(&self, entry: &Entry, &Grant { format, lifetime_ns, within, .. }: &Grant) -> Option<Delegation> {
-        if let Some(delegation) = self.delegations.active.get(&entry.session) {
-            return delegation.recalled.is_none().then(|| delegation.clone());
+    fn delegation_for(&self, entry: &Entry, grant: &Grant) -> Option<Delegation> {
+        match self.delegations.active.get(&entry.session) {
+            Some(current) if current.recalled.is_some() => None,
+            Some(current) => Some(current.clone()),
+            None => self.may_begin_delegation(entry.session, grant).then(|| new_delegation(entry, grant)),
         }
+    }
+
+    fn may_begin_delegation(&self, session: SessionId, grant: &Grant) -> bool {
         // The shadow must apply the same rules as the cluster.
-        let client_knows_format = format >= self.format;
+        let client_knows_format = grant.format >= self.format;
         // Only `keelfs lock` chooses a lifetime for its session, of up to an hour. That lifetime would override the
         // delegation's, which limits how long other clients wait for a silent holder.
-        let is_lock_session = self.lifetimes.contains(&entry.session);
-        let may_begin = client_knows_format
-            && !is_lock_session
-            && DELEGATION_LIFETIMES_NS.contains(&lifetime_ns)
-            && self.delegations.active.len() < DELEGATIONS_MAX
-            && !self.delegations.is_view_waiting();
-        may_begin.then_some(Delegation {
-            id: entry.index,
-            // Other clients may have to wait for a silent holder for this lifetime. `within` is set if the client has a
-            // scoped certificate, and such a client may not choose more than the default.
-            lifetime_ns: if within.is_some() { lifetime_ns.min(DELEGATION_LIFETIME_NS) } else { lifetime_ns },
-            within,
-            shares: 0,
-            quotas: Vec::new(),
-            recalled: None,
-        })
+        let is_lock_session = self.lifetimes.contains(&session);
+        let has_valid_lifetime = !is_lock_session && DELEGATION_LIFETIMES_NS.contains(&grant.lifetime_ns);
+        let has_room = self.delegations.active.len() < DELEGATIONS_MAX;
+        client_knows_format && has_valid_lifetime && has_room && !self.delegations.is_view_waiting()
     }
 
     /// About how many bytes the extents, locks and extended attributes of an inode take in the response. `None` if this
@@ -153,22 +154,31 @@ impl State {
         if ino == Ino::ROOT || self.delegations.holder(ino).is_some() {
             return false;
         }
-        let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
-        let has_waiters = self.locks.waiting(ino).next().is_some();
-        // `self.holds` is unrelated to delegations: it pairs each orphan with the sessions that may have it open.
-        let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
-        if has_foreign_lock || has_waiters || is_foreign_orphan {
+        if self.is_used_by_others(session, ino, inode) {
             return false;
         }
         let has_many_names = !inode.is_directory() && inode.nlink > NAMES_MAX;
         // With `user.keelfs.replace-if`, a rename depends on a version, and the shadow does not know the true versions.
         let has_precondition = inode.replace_if().is_some();
-        !has_many_names && !has_precondition && !self.changes_with_a_session(ino, inode)
+        if has_many_names || has_precondition {
+            return false;
+        }
+        !self.is_or_contains_ephemeral(ino, inode)
     }
 
-    /// Whether the end of some session would change the inode, because the inode or one of its entries is ephemeral.
-    /// Such an inode is not lent, because the end of a session cannot wait until the holder has returned the inode.
-    fn changes_with_a_session(&self, ino: Ino, inode: &Inode) -> bool {
+    /// Whether another session has a lock on the inode, anybody waits for one, or the inode is an orphan that only
+    /// other sessions may have open.
+    fn is_used_by_others(&self, session: SessionId, ino: Ino, inode: &Inode) -> bool {
+        let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
+        let has_waiters = self.locks.waiting(ino).next().is_some();
+        // `self.holds` is unrelated to delegations: it pairs each orphan with the sessions that may have it open.
+        let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
+        has_foreign_lock || has_waiters || is_foreign_orphan
+    }
+
+    /// Whether the inode or one of its entries is ephemeral. Such an inode is not lent, because the end of a session
+    /// would change it, and cannot wait until the holder has returned it.
+    fn is_or_contains_ephemeral(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
         // `links_from` lists the file's names by the number of their directory, beginning at the number `ino`. So if
@@ -183,9 +193,22 @@ impl State {
     }
 
     /// Add an inode to a delegation, with a share in each directory above the inode and a reserve in each quota there.
-    /// Does nothing if the inode is outside the holder's scope, if no reserve can be made, or if the delegation would
-    /// grow too large.
+    /// Does nothing if [`State::plan_addition`] finds that impossible.
     fn lend(&mut self, session: SessionId, delegation: &mut Delegation, ino: Ino) {
+        let Some(Addition { new_shares, new_quotas }) = self.plan_addition(session, delegation, ino) else { return };
+        delegation.shares = new_shares.len().saturating_add(delegation.shares as usize) as u32;
+        delegation.quotas.extend(new_quotas);
+        for at in new_shares {
+            self.delegations.shares.insert((at, session), Share::Above);
+        }
+        // The inode itself may have got `Above` just now, or earlier for a borrowed inode below it. `Held` replaces
+        // that.
+        self.delegations.shares.insert((ino, session), Share::Held);
+    }
+
+    /// `None` if the inode is outside the holder's scope, if no reserve can be made, or if the delegation would grow
+    /// too large.
+    fn plan_addition(&self, session: SessionId, delegation: &Delegation, ino: Ino) -> Option<Addition> {
         // Each directory above the inode, with the number of the inode's names that are below that directory.
         let above = self.derived.directories_above(ino);
         let names = self.derived.all_links(ino).count() as u64;
@@ -197,7 +220,7 @@ impl State {
         // reserve.
         let counts_repeatedly = names > 1 && at_and_above().any(|at| self.quotas.contains(&at));
         if !is_in_scope || counts_repeatedly {
-            return;
+            return None;
         }
 
         let new_shares: Vec<Ino> =
@@ -206,21 +229,10 @@ impl State {
         let share_count = new_shares.len().saturating_add(delegation.shares as usize);
         let quota_count = new_quotas.len().saturating_add(delegation.quotas.len());
         if share_count > DELEGATED_INODES_MAX || quota_count > QUOTAS_MAX {
-            return;
+            return None;
         }
         let has_room_for_reserves = new_quotas.iter().all(|at| self.quota_allows(*at, RESERVE, Total::ZERO));
-        if !has_room_for_reserves {
-            return;
-        }
-
-        for at in new_shares {
-            self.delegations.shares.insert((at, session), Share::Above);
-        }
-        // The inode itself may have got `Above` just now, or earlier for a borrowed inode below it. `Held` replaces
-        // that.
-        self.delegations.shares.insert((ino, session), Share::Held);
-        delegation.shares = share_count as u32;
-        delegation.quotas.extend(new_quotas);
+        has_room_for_reserves.then_some(Addition { new_shares, new_quotas })
     }
 
     /// What all delegations have reserved of the quota of this directory.
@@ -228,4 +240,13 @@ impl State {
         let reserving = self.delegations.active.iter().filter(|(_, delegation)| delegation.quotas.contains(&directory));
         RESERVE.times(reserving.count() as u64)
     }
+}
+
+/// A delegation without inodes, which begins with this entry.
+fn new_delegation(entry: &Entry, &Grant { lifetime_ns, within, .. }: &Grant) -> Delegation {
+    // Other clients may have to wait for a silent holder for its lifetime. So a client with a scoped certificate may
+    // not choose more than the default.
+    let is_scoped = within.is_some();
+    let lifetime_ns = if is_scoped { lifetime_ns.min(DELEGATION_LIFETIME_NS) } else { lifetime_ns };
+    Delegation { id: entry.index, lifetime_ns, within, shares: 0, quotas: Vec::new(), recalled: None }
 }

@@ -17,7 +17,7 @@ impl State {
     /// loss.
     pub(super) fn revoke_delegation(&mut self, session: SessionId, cause: LossCause) {
         let Some(loss) = self.loss_of(session, cause) else { return };
-        self.put_delegation(session, None);
+        self.end_delegation(session);
         // The list of losses came with `COURTESY_FORMAT`. Older formats keep only the time of the latest loss.
         if self.format < COURTESY_FORMAT {
             self.delegations.abandoned = loss.time;

@@ -18,47 +18,31 @@
 //! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth.
 
 use super::merge_plan::{MergePlan, Pair};
+use super::quotas::RestoredQuota;
 use crate::state::events::Events;
 use crate::state::inode::InodeKind;
 use crate::state::records::Dentry;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply, UNCHANGED_FORMAT};
+use crate::{EventKind, Ino, Location, Name, Outcome, Refusal, Reply, UNCHANGED_FORMAT};
 
 impl State {
-    /// Execute a plan. `quota` is the new quota of the top directory; with `None`, the old quota stays.
-    pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, quota: Option<Quota>) -> Outcome {
-        // Quotas may refuse the result, so all changes are made in the clone `merged`, and `self` remains the state
-        // before the merge until the end. The totals are updated once, after the names have moved.
-        let mut merged = self.clone();
-        merged.without_totals(|state| {
-            for (file, at) in &plan.links {
-                state.pass_link(entry, *file, at);
-            }
-            for (directories, name) in &plan.swaps {
-                state.swap_name(entry, *directories, name);
-            }
-        });
-        merged.recount_merged(self, plan);
-        let top_keeps_quota = quota.is_none();
-        self.check_merged_quotas(&merged, plan, top_keeps_quota)?;
+    pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, top_quota: RestoredQuota) -> Outcome {
+        // Quotas may refuse the result, so all changes are made in a clone.
+        let before = &*self;
+        let mut merged = before.clone();
+        merged.without_totals(|state| state.move_merged_names(entry, plan));
+        merged.recount_merged(before, plan);
+        before.check_merged_quotas(&merged, plan, top_quota)?;
 
-        // Give the live directories the attributes of the restored ones. The quota of the top is set separately below.
         if !plan.only_adds {
-            for pair in &plan.changed {
-                merged.swap_attributes(entry, self, *pair);
-                if *pair != plan.top {
-                    merged.adopt_quota_and_expiry(*pair);
-                }
-            }
+            merged.restore_directory_attributes(entry, before, plan);
         }
         // If the tree had no folder for temporary files, no inode can have a deadline from such a folder.
-        if !self.derived.temporary_folders.is_empty() {
-            merged.end_deadlines_outside_folders(entry, self, plan);
+        if !before.derived.temporary_folders.is_empty() {
+            merged.end_deadlines_outside_folders(entry, before, plan);
         }
-        if let Some(quota) = quota {
-            merged.put_quota(plan.top.live, quota.is_limited().then_some(quota));
-        }
+        merged.restore_quota(plan.top.live, top_quota);
 
         // If the events for watchers could not all be recorded, all watchers would have to rescan the whole tree. But
         // only the top has changed, so one event for a rescan of the top replaces them.
@@ -70,12 +54,31 @@ impl State {
         Ok(Reply::Done)
     }
 
+    fn move_merged_names(&mut self, entry: &Entry, plan: &MergePlan) {
+        for (file, at) in &plan.links {
+            self.redirect_link_to_live_file(entry, *file, at);
+        }
+        for (directories, name) in &plan.swaps {
+            self.swap_name(entry, *directories, name);
+        }
+    }
+
+    /// Give the live directories the attributes of the restored ones. The top keeps its quota and its expiry.
+    fn restore_directory_attributes(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
+        for pair in &plan.changed {
+            self.swap_attributes(entry, before, *pair);
+            if *pair != plan.top {
+                self.adopt_quota_and_expiry(*pair);
+            }
+        }
+    }
+
     /// Let the name `at` in the restored tree refer to the live file, in place of its restored copy.
     ///
     /// For example, the live file `a` equals its restored copy, and so stays. But the copy has a second name, `b`. If
-    /// `b` were swapped in as it is, `a` and `b` would be two files, and no longer hard links of one. So `b` is passed
-    /// to the live file before the swaps. The two files are equal, so neither the directory nor any total changes.
-    fn pass_link(&mut self, entry: &Entry, file: Pair, at: &Location) {
+    /// `b` were swapped in as it is, `a` and `b` would be two files, and no longer hard links of one. So `b` is
+    /// redirected before the swaps. The two files are equal, so neither the directory nor any total changes.
+    fn redirect_link_to_live_file(&mut self, entry: &Entry, file: Pair, at: &Location) {
         let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
         self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
         self.update_metadata(entry, file.live, |inode| inode.nlink = inode.nlink.saturating_add(1));
@@ -86,8 +89,13 @@ impl State {
     fn swap_name(&mut self, entry: &Entry, Pair { live, restored }: Pair, name: &Name) {
         let old = self.dentry(live, name).map(|dentry| dentry.ino);
         let new = self.dentry(restored, name).map(|dentry| dentry.ino);
-        self.move_to_other_tree(entry, old, name, live, restored);
-        self.move_to_other_tree(entry, new, name, restored, live);
+        for (moved, from, to) in [(old, live, restored), (new, restored, live)] {
+            match moved {
+                Some(ino) => self.move_to_other_tree(entry, ino, name, from, to),
+                // `from` had no such entry, so `to` loses the name.
+                None => self.remove_name(entry, to, name),
+            }
+        }
 
         // A `Close` event tells watchers that a regular file has its complete new content.
         if let Some(file) = new.filter(|ino| self.file(*ino).is_ok()) {
@@ -95,13 +103,8 @@ impl State {
         }
     }
 
-    /// One half of a swap: let `name` in the directory `to` refer to `moved`, which had that name in `from`. If `from`
-    /// had no such entry, `to` loses the name.
-    fn move_to_other_tree(&mut self, entry: &Entry, moved: Option<Ino>, name: &Name, from: Ino, to: Ino) {
-        let Some(ino) = moved else {
-            self.remove_name(entry, to, name);
-            return;
-        };
+    /// One half of a swap: let `name` in the directory `to` refer to `ino`, which had that name in `from`.
+    fn move_to_other_tree(&mut self, entry: &Entry, ino: Ino, name: &Name, from: Ino, to: Ino) {
         match self.dentry(to, name) {
             Some(_) => self.replace_dentry(entry, to, name, ino),
             None => self.add_name(entry, to, name, ino),
@@ -144,22 +147,14 @@ impl State {
 
     /// Check the quotas that the merge does not replace, as if the hidden directory were deleted. `self` is the state
     /// before the merge.
-    fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
-        // Whether the quota of a directory allows that its total changes from `before` to `after`: either the total
-        // does not grow, or it stays within the quota. Quotas check additions and removals, so the merge is stated as
-        // removing all of `before`, and adding all of `after`.
-        let allows = |directory, before, after| {
-            let used = before;
-            let added = after;
-            let removed = before;
-            self.quota_allows_with_usage(directory, used, added, removed)
-        };
+    fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_quota: RestoredQuota) -> Result<(), Refusal> {
+        let Pair { live: top, restored: hidden } = plan.top;
 
-        // Check the top and the directories above it, but skip the top if it gets a new quota. All these directories
-        // contain the hidden directory, which `total_beside` leaves out.
-        let mut above = self.derived.upwards(plan.top.live).filter(|ino| top_keeps_quota || *ino != plan.top.live);
-        let hidden = plan.top.restored;
-        let fits_above = above.all(|ino| allows(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
+        // The top and the directories above it contain the hidden directory, which `total_beside` leaves out.
+        let keeps_quota = |ino: &Ino| *ino != top || matches!(top_quota, RestoredQuota::KeepOld);
+        let mut at_and_above = self.derived.upwards(top).filter(keeps_quota);
+        let fits_above = at_and_above
+            .all(|ino| self.quota_allows_total(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
         if !fits_above {
             return Err(Refusal::QuotaExceeded);
         }
@@ -168,12 +163,22 @@ impl State {
         // they keep their own quotas. The first pair of the plan is the top, which is skipped.
         if plan.only_adds {
             let mut below = plan.directories.iter().skip(1).map(|pair| pair.live);
-            let fits_below = below.all(|ino| allows(ino, self.derived.total(ino), merged.derived.total(ino)));
+            let fits_below =
+                below.all(|ino| self.quota_allows_total(ino, self.derived.total(ino), merged.derived.total(ino)));
             if !fits_below {
                 return Err(Refusal::QuotaExceeded);
             }
         }
         Ok(())
+    }
+
+    /// Whether the quota of a directory allows that its total changes from `old` to `new`: either the total does not
+    /// grow, or it stays within the quota.
+    fn quota_allows_total(&self, directory: Ino, old: Total, new: Total) -> bool {
+        let used = old;
+        let added = new;
+        let removed = old;
+        self.quota_allows_with_usage(directory, used, added, removed)
     }
 
     /// Exchange the attributes of the two directories. The replaced entries are now in the restored directory, which
@@ -204,20 +209,7 @@ impl State {
     /// an ordinary directory, or an entry is swapped out of a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
-            // `is_in_one_folder` examines all names of an inode, and a directory has only one.
-            let has_folder_above = self.is_in_one_folder(directory);
-            if !has_folder_above {
-                self.end_folder_deadline(directory);
-            }
-            // If the directory has stopped being a folder, the deadlines below it end, unless another folder is above
-            // it. For example, `/tmp` and `/tmp/a` are folders, and the restored `/tmp/a` is an ordinary directory. Its
-            // files are still inside `/tmp`, and may have been saved with deadlines from `/tmp`, so the deadlines stay.
-            // Formats before `UNCHANGED_FORMAT` end them even then.
-            let keeps_deadlines_below = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
-            let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
-            if has_stopped_being_folder && !keeps_deadlines_below {
-                self.end_folder_deadlines_below(entry, directory);
-            }
+            self.end_stale_deadlines(entry, before, directory);
         }
 
         // A swapped entry may have arrived in a directory that belongs to no folder.
@@ -229,6 +221,24 @@ impl State {
                     self.end_folder_deadlines_in_tree(entry, moved.ino);
                 }
             }
+        }
+    }
+
+    /// End the directory's own deadline if no folder is above it, and those below it if it is no longer a folder.
+    fn end_stale_deadlines(&mut self, entry: &Entry, before: &State, directory: Ino) {
+        // `is_in_one_folder` examines all names of an inode, and a directory has only one.
+        let has_folder_above = self.is_in_one_folder(directory);
+        if !has_folder_above {
+            self.end_folder_deadline(directory);
+        }
+
+        // Suppose that `/tmp` and `/tmp/a` are folders, and the restored `/tmp/a` is an ordinary directory. Its files
+        // are still inside `/tmp`, and may have been saved with deadlines from `/tmp`, so the deadlines stay. Formats
+        // before `UNCHANGED_FORMAT` end them even then.
+        let keeps_deadlines_below = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
+        let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
+        if has_stopped_being_folder && !keeps_deadlines_below {
+            self.end_folder_deadlines_below(entry, directory);
         }
     }
 

@@ -40,6 +40,14 @@ pub(super) struct Pair {
 /// A name in both directories of a pair.
 type PairedName = (Pair, Name);
 
+/// What a merge does with a live file and its restored copy.
+enum FilePlan {
+    /// The live file stays, and takes over the names (with their directories) that only the copy has.
+    Stay { extra_names: Vec<(Ino, Name)> },
+    /// The two files change places at all their common names.
+    Swap,
+}
+
 /// What a merge changes.
 pub(crate) struct MergePlan {
     /// The tops of the two trees: `live` is the target, and `restored` is the hidden directory in the target.
@@ -160,49 +168,52 @@ impl State {
         // The result must have exactly the hard links of the restored tree. Suppose that `a` and `b` are names of one
         // live file, but are two restored files. The live file is then in two pairs, and if it stayed in both, `a` and
         // `b` would remain linked. The reverse case would leave two files where there must be one. So each file may be
-        // in only one pair whose live file stays. `matched` has the files of those pairs.
-        let mut matched = BTreeSet::new();
+        // in only one pair whose live file stays.
+        let mut in_staying_pair = BTreeSet::new();
         for (pair, names) in files {
-            let is_unmatched = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
-            let may_stay = is_unmatched && self.may_stay(plan, pair)?;
-            let stays = may_stay && self.plan_links(plan, pair, &names, &hidden)?;
-            if stays {
-                matched.extend([pair.live, pair.restored]);
-            } else {
-                for (directory, name) in names {
-                    plan.add_swap(directory, name)?;
+            let is_taken = in_staying_pair.contains(&pair.live) || in_staying_pair.contains(&pair.restored);
+            let file_plan = if is_taken { FilePlan::Swap } else { self.plan_file(plan, pair, &names, &hidden)? };
+            match file_plan {
+                FilePlan::Stay { extra_names } => {
+                    in_staying_pair.extend([pair.live, pair.restored]);
+                    plan.links.extend(extra_names.into_iter().map(|(parent, name)| (pair, Location { parent, name })));
+                }
+                FilePlan::Swap => {
+                    for (directory, name) in names {
+                        plan.add_swap(directory, name)?;
+                    }
                 }
             }
         }
         Ok(())
     }
 
-    /// Plan that a live file takes over the names that only its restored copy has. `common` are the names that both
-    /// files have, and `hidden` tells which directories are in the restored tree. Returns `false`, and plans nothing,
-    /// if the live file would get too many names, or if a name of the copy is outside the restored tree.
-    fn plan_links(
+    /// Decide about one pair of files, and count the work in `plan`. `common` are the names that both files have, and
+    /// `hidden` tells which directories are in the restored tree.
+    fn plan_file(
         &self,
         plan: &mut MergePlan,
         file: Pair,
         common: &[PairedName],
         hidden: &Branch,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<FilePlan, Refusal> {
+        let may_stay = !self.guards_a_command(file.live) && self.are_equal_files(plan, file)?;
+        if !may_stay {
+            return Ok(FilePlan::Swap);
+        }
         let name_count = self.inode(file.restored)?.nlink as usize;
         let has_only_common_names = name_count == common.len();
         if has_only_common_names {
-            return Ok(true);
+            return Ok(FilePlan::Stay { extra_names: Vec::new() });
         }
         plan.spend(name_count.saturating_mul(CHANGE_WORK))?;
 
         let common_links: BTreeSet<_> =
             common.iter().map(|(directory, name)| (directory.restored, name.clone())).collect();
-        let others: Vec<_> = self.links_of(file.restored).filter(|link| !common_links.contains(link)).collect();
-        let has_room = others.len() <= LINKS_MAX.saturating_sub(self.inode(file.live)?.nlink) as usize;
-        let can_take = has_room && others.iter().all(|(parent, _)| hidden.contains(*parent));
-        if can_take {
-            plan.links.extend(others.into_iter().map(|(parent, name)| (file, Location { parent, name })));
-        }
-        Ok(can_take)
+        let extra_names: Vec<_> = self.links_of(file.restored).filter(|link| !common_links.contains(link)).collect();
+        let has_room = extra_names.len() <= LINKS_MAX.saturating_sub(self.inode(file.live)?.nlink) as usize;
+        let can_take_over = has_room && extra_names.iter().all(|(parent, _)| hidden.contains(*parent));
+        Ok(if can_take_over { FilePlan::Stay { extra_names } } else { FilePlan::Swap })
     }
 
     /// Plan to move away the entries that only the live directory has, except the hidden directory itself.
@@ -216,15 +227,16 @@ impl State {
         Ok(())
     }
 
-    /// Whether the live file equals its restored copy, and so need not be replaced.
-    fn may_stay(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
-        // A command that runs under `keelfs lock` relies on the files beside the lock file, which the restore may
-        // change. So the command must end. `keelfs lock` ends its command when its path no longer leads to the file
-        // that it has locked, so that file is always replaced. Only `keelfs lock` gives its session a chosen lifetime.
-        let guards_a_command = self.locks.held(file.live).any(|lock| self.lifetimes.contains(&lock.session));
-        if guards_a_command {
-            return Ok(false);
-        }
+    /// Whether `keelfs lock` has locked this file for a command. Such a file is always replaced: the command relies on
+    /// the files beside it, which the restore may change, and `keelfs lock` ends the command when its path no longer
+    /// leads to the locked file.
+    fn guards_a_command(&self, file: Ino) -> bool {
+        // Only `keelfs lock` gives its session a chosen lifetime.
+        self.locks.held(file).any(|lock| self.lifetimes.contains(&lock.session))
+    }
+
+    /// Whether the live file has the attributes and the data of its restored copy.
+    fn are_equal_files(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         let has_same_attributes = self.have_same_attributes(plan, file)?;
         if !has_same_attributes {
             return Ok(false);

@@ -12,9 +12,6 @@
 //! Each change has succeeded in the shadow, so a change that fails here is a [`Defect`] of the client. The queue is
 //! then *broken*: the delegation ends, and the session can queue nothing more. The [record of the loss](super::losses)
 //! keeps the reason.
-//!
-//! The state keeps a [`Queue`] for each such session. Its `next` is the number of the expected entry, or `None` if the
-//! queue is broken. Its `numbers` are something else: the inode numbers that are reserved for the client's new inodes.
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
@@ -28,6 +25,54 @@ use crate::{
 };
 use itertools::Either;
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
+use std::cmp::Ordering;
+
+/// Which times a queued change may have. Mounts recognize newer attributes by their ctime, so each change must raise
+/// the ctimes of its inodes.
+#[derive(Clone, Copy)]
+enum TimeRule {
+    /// Before [`CORRECTED_CLOCK_FORMAT`]: the time is after the ctimes, and not after `latest`.
+    Ordered { latest: Timestamp },
+    /// Since that format, a clock that is set back does not make a change fail. If the time is before a ctime, that
+    /// ctime rises by a nanosecond instead ([`Entry::next_ctime`]).
+    Unordered,
+}
+
+impl TimeRule {
+    /// Whether a change at `time` may use an inode with this ctime. An equal time would not raise the ctime.
+    fn allows_with_ctime(self, time: Timestamp, ctime: Timestamp) -> bool {
+        match self {
+            TimeRule::Ordered { .. } => time > ctime,
+            TimeRule::Unordered => time != ctime,
+        }
+    }
+
+    fn is_too_late(self, time: Timestamp) -> bool {
+        match self {
+            TimeRule::Ordered { latest } => time > latest,
+            // From the last possible second, a ctime could not rise.
+            TimeRule::Unordered => time.seconds == i64::MAX,
+        }
+    }
+}
+
+impl Queue {
+    /// After a failed change, or if the numbers of entries have run out, the queue expects no next entry.
+    fn is_broken(&self) -> bool {
+        self.next.is_none()
+    }
+
+    fn mark_broken(&mut self) {
+        self.next = None;
+    }
+
+    /// If the change creates an inode, use up the next inode number that is reserved for the client. Fails unless that
+    /// is the number which the client has given the inode (`made`).
+    fn consume_inode_number(&mut self, change: &Change) -> Result<(), Defect> {
+        let expected = if change.command.creates() { Some(self.numbers.next().ok_or(Defect::Number)?) } else { None };
+        if change.made == expected.map(Ino) { Ok(()) } else { Err(Defect::Number) }
+    }
+}
 
 impl State {
     /// Execute an entry of a queue if its number is the next one.
@@ -36,13 +81,13 @@ impl State {
         // entry can have overtaken it.
         let new_queue = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
         let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(new_queue);
-        let next = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
-        if *number < next {
-            return Ok(Reply::Done);
-        }
-        if *number > next {
-            // This entry has overtaken an earlier one. The client will send it again.
-            return Err(Refusal::Raced);
+        let expected = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
+        match number.cmp(&expected) {
+            // The entry is a repetition.
+            Ordering::Less => return Ok(Reply::Done),
+            // The entry has overtaken an earlier one. The client will send it again.
+            Ordering::Greater => return Err(Refusal::Raced),
+            Ordering::Equal => {}
         }
 
         queue.next = number.checked_add(1);
@@ -50,15 +95,14 @@ impl State {
         queue.clock = if self.format >= CORRECTED_CLOCK_FORMAT { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
-            QueuedStep::Return => self.put_delegation(entry.session, None),
+            QueuedStep::Return => self.end_delegation(entry.session),
             QueuedStep::Changes(changes) => self.apply_changes(entry, changes, &mut queue),
         }
 
-        // The queue is broken after a failed change, and when the number of its entries has overflowed.
-        let may_continue = queue.next.is_some();
+        let is_broken = queue.is_broken();
         self.delegations.queues.insert(entry.session, queue);
-        if !may_continue {
-            self.put_delegation(entry.session, None);
+        if is_broken {
+            self.end_delegation(entry.session);
             return Err(Refusal::BROKEN_QUEUE);
         }
         Ok(Reply::Done)
@@ -77,7 +121,7 @@ impl State {
         let new_inodes = self.delegations.shares.len().saturating_sub(shares_before);
         self.update_delegation(entry.session, new_inodes);
         if let Err(defect) = executed {
-            queue.next = None;
+            queue.mark_broken();
             self.revoke_delegation(entry.session, LossCause::Refused(defect));
         }
     }
@@ -87,26 +131,17 @@ impl State {
         if changes.len() > QUEUED_ITEMS_MAX {
             return Err(Defect::TooManyChanges);
         }
-        // The client chooses the time of each change by its own clock. The state's wall time advances to that time, so
-        // that later changes of other clients get later times. But a client whose clock is far ahead must not take the
-        // wall time with it. So the wall time advances at most to `latest`, a little after the leader's clock.
-        let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
-        // The wall time may be beyond that point already. Each change still needs a later time of its own, so `latest`
-        // leaves a nanosecond for each change of a full queue.
-        let after_full_queue = self.wall.after(QUEUE_CHANGES_MAX as u64);
-        let latest = near_leader_clock.max(after_full_queue);
+        let latest = self.latest_wall_time(queue);
+        let time_rule =
+            if self.format < CORRECTED_CLOCK_FORMAT { TimeRule::Ordered { latest } } else { TimeRule::Unordered };
         // A changed file gets the index of this entry as its version, and no two files may have the same version. So
         // all changes of the entry may give a new version to only one file, which is remembered here.
         let mut versioned_file = None;
 
         for change in changes {
             let Change { credentials, time, made, command } = change;
-            self.check_change(entry.session, change, latest)?;
-            // `made` is the inode that the client has created with this change. It must have the next reserved number.
-            let expected = if command.creates() { Some(queue.numbers.next().ok_or(Defect::Number)?) } else { None };
-            if *made != expected.map(Ino) {
-                return Err(Defect::Number);
-            }
+            self.check_change(entry.session, change, time_rule)?;
+            queue.consume_inode_number(change)?;
             if let Some(file) = self.file_with_new_version(command, *made) {
                 if versioned_file.is_some_and(|first| first != file) {
                     return Err(Defect::SecondFile);
@@ -121,8 +156,7 @@ impl State {
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
-            // Since `CORRECTED_CLOCK_FORMAT`, `check_change` accepts a time after `latest`. Only the changed inodes get
-            // such a time.
+            // `TimeRule::Unordered` accepts a time after `latest`, but only the changed inodes get such a time.
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
@@ -132,32 +166,33 @@ impl State {
         Ok(())
     }
 
+    /// How far queued changes may advance the state's wall time.
+    ///
+    /// The client chooses the time of each change by its own clock. The wall time advances to that time, so that later
+    /// changes of other clients get later times. But a clock that is far ahead must not take the wall time with it.
+    fn latest_wall_time(&self, queue: &Queue) -> Timestamp {
+        let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
+        // The wall time may be beyond that already. Each change of a full queue still needs a nanosecond of its own.
+        let after_full_queue = self.wall.after(QUEUE_CHANGES_MAX as u64);
+        near_leader_clock.max(after_full_queue)
+    }
+
     /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time is
     /// acceptable.
-    ///
-    /// Mounts recognize newer attributes by their ctime, so each change must raise the ctimes of its inodes. A time
-    /// that equals a ctime would not, and is always refused. The other rules depend on the format:
-    ///
-    /// * Before [`CORRECTED_CLOCK_FORMAT`], the time must be after the ctimes, and not after `latest`.
-    /// * Since that format, neither is demanded, because a clock that is set back must not make a queued change fail.
-    ///   If the time is before a ctime, that ctime rises by a nanosecond instead ([`Entry::next_ctime`]).
-    fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
+    fn check_change(&self, session: SessionId, change: &Change, time_rule: TimeRule) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
             return Err(Defect::Command);
         }
-        let demands_order = self.format < CORRECTED_CLOCK_FORMAT;
         for ino in self.uses(&change.command) {
             if !self.delegations.holds(session, ino) {
                 return Err(Defect::NotHeld(ino));
             }
             let ctime = self.inode(ino).map_err(Defect::Failed)?.ctime;
-            if change.time == ctime || (demands_order && change.time < ctime) {
+            if !time_rule.allows_with_ctime(change.time, ctime) {
                 return Err(Defect::Time);
             }
         }
-        // In newer formats, a time is too late only in the last possible second, from which a ctime could not rise.
-        let is_late = if demands_order { change.time > latest } else { change.time.seconds == i64::MAX };
-        if is_late || change.time.nanos >= NANOS_PER_SECOND {
+        if time_rule.is_too_late(change.time) || change.time.nanos >= NANOS_PER_SECOND {
             return Err(Defect::Time);
         }
         Ok(())
@@ -241,21 +276,20 @@ impl State {
     }
 
     /// Whether a request renews its session. Every request does, unless other clients wait for the session's
-    /// delegation. A holder must not keep them waiting just by staying alive, so then only these requests count:
-    ///
-    /// * The next entry of the holder's queue, because it is progress.
-    /// * Any request within [`COURTESY_NS`] of the queue's last entry, because the next entry may take long on a slow
-    ///   link.
-    ///
-    /// If the holder has a scoped certificate (`within` is set), not even these requests count. So such a client can
-    /// keep others waiting only for the lifetime of its delegation.
+    /// delegation: a holder must not keep them waiting just by staying alive, but only by sending its queue.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
-        let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
-            return true;
-        };
+        let awaited = self.delegations.active.get(session).filter(|delegation| delegation.is_awaited());
+        let Some(delegation) = awaited else { return true };
+        // A client with a scoped certificate can keep others waiting only for the lifetime of its delegation.
+        let is_scoped = delegation.within.is_some();
+        if is_scoped {
+            return false;
+        }
+
         let Some(queue) = self.delegations.queues.get(session) else { return false };
-        let is_progress = matches!(command, Command::Queued(queued) if Some(queued.number) == queue.next);
+        let is_next_entry = matches!(command, Command::Queued(queued) if Some(queued.number) == queue.next);
+        // The next entry may take long on a slow link, so any request counts for a while after the previous entry.
         let may_be_sending = self.format >= COURTESY_FORMAT && self.clock < queue.clock.after(COURTESY_NS);
-        delegation.within.is_none() && (is_progress || may_be_sending)
+        is_next_entry || may_be_sending
     }
 }

@@ -29,6 +29,21 @@ pub(crate) struct TotalChange {
     pub(crate) removed: Total,
 }
 
+/// What the last step of a restore does to the quota of the restored directory.
+#[derive(Clone, Copy)]
+pub(super) enum RestoredQuota {
+    KeepOld,
+    /// Set the quota that was saved with the tree. If that has no limit, the directory loses its quota.
+    Replace(Quota),
+}
+
+impl RestoredQuota {
+    /// Convert the field `quota` of a [`RestoreStep`](crate::RestoreStep).
+    pub(super) fn from_step(quota: Option<Quota>) -> RestoredQuota {
+        quota.map_or(RestoredQuota::KeepOld, RestoredQuota::Replace)
+    }
+}
+
 impl State {
     /// Set the quota of a directory, for `user.keelfs.quota`. Only root may. A quota without any limit removes the
     /// quota.
@@ -41,6 +56,12 @@ impl State {
         // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
+    }
+
+    pub(super) fn restore_quota(&mut self, directory: Ino, quota: RestoredQuota) {
+        if let RestoredQuota::Replace(quota) = quota {
+            self.put_quota(directory, quota.is_limited().then_some(quota));
+        }
     }
 
     /// Fails if the changes together would exceed a quota.

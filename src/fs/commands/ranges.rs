@@ -142,7 +142,7 @@ impl State {
         }
         // Copied extents change the live tree's index of bodies, so the snapshots share less of that index with the
         // live tree. The estimate of their memory counts that.
-        self.snapshots.note_shared(shared.len());
+        self.snapshots.count_shared_extents(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);
             for (distance, extent) in shared {

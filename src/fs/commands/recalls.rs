@@ -29,6 +29,16 @@ const EXPIRY_RECALL_DELAY_NS: u64 = 400_000_000;
 /// An expiry is late if its deadline has passed by more than this.
 const LATE_EXPIRY_NS: u64 = 2_000_000_000;
 
+/// What the leader does about an inode whose deadline has passed.
+enum ExpiryPlan {
+    /// Propose the expiry. No delegation is in its way.
+    Execute,
+    /// Propose the expiry, which will be refused, but recalls this delegation and any others in its way.
+    Recall { delegation: LogIndex },
+    /// Propose nothing: it is too early for a recall, or all delegations in the way are being recalled anyway.
+    Wait,
+}
+
 impl State {
     /// Whether a client waits for the end of the delegation or the courtesy with this id. So a recall for which no
     /// client waits gives `Some(false)`. `None` if this state has no such delegation or courtesy: it has ended, or has
@@ -37,7 +47,7 @@ impl State {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
             None => {
-                let courtesy = self.courtesy_in_use(SessionId(delegation.0))?;
+                let courtesy = self.courtesy_if_overdue(SessionId(delegation.0))?;
                 Some(courtesy == Courtesy::Withdrawn)
             }
         }
@@ -63,7 +73,7 @@ impl State {
 
     /// If there are conflicts, recall them, and fail with `Delegated`. All are recalled at once, because the first
     /// holder would otherwise borrow again before the last one has returned its delegation.
-    pub(super) fn recall_and_refuse(&mut self, conflicts: Vec<Blocked>) -> Result<(), Refusal> {
+    pub(super) fn recall_and_refuse_if_any(&mut self, conflicts: Vec<Blocked>) -> Result<(), Refusal> {
         let Some(&first) = conflicts.first() else { return Ok(()) };
         for blocked in conflicts {
             self.recall(blocked);
@@ -76,8 +86,21 @@ impl State {
         if !self.has_delegations() {
             return Vec::new();
         }
-        // First the commands that conflict with more than their *operands*, the inodes and names that they mention.
-        let mut found = match command {
+        let mut found = self.conflicts_beyond_operands(command);
+        for operand in command.describe().operands {
+            self.add_conflicts_of(operand, &mut found);
+        }
+        if self.is_expiry_that_can_wait(command) {
+            for blocked in &mut found {
+                blocked.cause = Cause::Expiry;
+            }
+        }
+        found
+    }
+
+    /// Some commands conflict with more than their *operands*, the inodes and names that they mention.
+    fn conflicts_beyond_operands(&self, command: &Command) -> Vec<Blocked> {
+        match command {
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
             // A snapshot must contain all queued changes. So must the view of a backup, and both use the same cause.
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
@@ -90,31 +113,24 @@ impl State {
             // restored tree, so a restore could take the space on which the holder's queued changes rely.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),
+        }
+    }
+
+    /// Add the delegations that have borrowed an inode of this operand, or one in a subtree that the operand affects.
+    fn add_conflicts_of(&self, operand: Operand, found: &mut Vec<Blocked>) {
+        // A rename or a new quota affects all that is below a directory.
+        let affected_subtree = match operand {
+            // Releasing an orphan, reporting a closed file and asking for a grant never wait for a holder.
+            Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => return,
+            Operand::Tree(ino) => Some(ino),
+            Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
+            Operand::Inode(_) | Operand::WithDirectories(_) | Operand::Read(_) | Operand::CheckedName(..) => None,
         };
-
         let blocked_by_holder = |ino| self.delegations.blocked(self.delegations.holder(ino)?, Cause::Inode(ino));
-        for operand in command.describe().operands {
-            // The inodes of an operand must not be borrowed. A command may also affect all that is below a directory,
-            // as a rename or a new quota does. That directory is `subtree`, and nothing below it may be borrowed.
-            let subtree = match operand {
-                // Releasing an orphan, reporting a closed file and asking for a grant never wait for a holder.
-                Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => continue,
-                Operand::Tree(ino) => Some(ino),
-                Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
-                Operand::Inode(_) | Operand::WithDirectories(_) | Operand::Read(_) | Operand::CheckedName(..) => None,
-            };
-            found.extend(self.inodes_of(operand).filter_map(blocked_by_holder));
-            if let Some(top) = subtree {
-                found.extend(self.delegations_below(top, Cause::Inode(top)));
-            }
+        found.extend(self.inodes_of(operand).filter_map(blocked_by_holder));
+        if let Some(top) = affected_subtree {
+            found.extend(self.delegations_below(top, Cause::Inode(top)));
         }
-
-        if self.is_expiry_that_can_wait(command) {
-            for blocked in &mut found {
-                blocked.cause = Cause::Expiry;
-            }
-        }
-        found
     }
 
     /// Whether the command is an expiry that does not count as a waiting client, and so recalls with [`Cause::Expiry`].
@@ -132,28 +148,39 @@ impl State {
         format_has_expiry_cause && (is_in_folder() || !is_late)
     }
 
-    /// The expiries that a leader should propose now. The expiry of a borrowed inode is refused, and only recalls the
-    /// delegation. To save entries, such an expiry is left out if all its delegations are recalled already, or are
-    /// noted as being recalled by earlier expiries in the list.
+    /// The expiries that a leader should propose now.
     pub(super) fn due_expiries(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
-        // For each listed expiry that will be refused, one of the delegations that it will recall.
         let mut to_be_recalled = BTreeSet::new();
         let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         expired.filter(|(_, ino)| !self.waits_for_unlock(*ino)).filter_map(move |&(deadline, ino)| {
             let expiry = Command::Expire { ino, deadline };
-            let conflicts = self.conflicts(&expiry);
-            if conflicts.is_empty() {
-                return Some(expiry);
+            let late_ns = now.0.saturating_sub(deadline.0);
+            match self.plan_expiry(&expiry, late_ns, &to_be_recalled) {
+                ExpiryPlan::Execute => Some(expiry),
+                ExpiryPlan::Recall { delegation } => {
+                    to_be_recalled.insert(delegation);
+                    Some(expiry)
+                }
+                ExpiryPlan::Wait => None,
             }
-            if now.0.saturating_sub(deadline.0) < EXPIRY_RECALL_DELAY_NS {
-                return None;
-            }
-            let needs_recall =
-                |blocked: &&Blocked| self.is_new_recall(**blocked) && !to_be_recalled.contains(&blocked.delegation);
-            let recall = conflicts.iter().find(needs_recall)?;
-            to_be_recalled.insert(recall.delegation);
-            Some(expiry)
         })
+    }
+
+    /// `to_be_recalled` are delegations that earlier expiries of the same list will recall.
+    fn plan_expiry(&self, expiry: &Command, late_ns: u64, to_be_recalled: &BTreeSet<LogIndex>) -> ExpiryPlan {
+        let conflicts = self.conflicts(expiry);
+        if conflicts.is_empty() {
+            return ExpiryPlan::Execute;
+        }
+        if late_ns < EXPIRY_RECALL_DELAY_NS {
+            return ExpiryPlan::Wait;
+        }
+        let needs_recall =
+            |blocked: &Blocked| self.is_new_recall(*blocked) && !to_be_recalled.contains(&blocked.delegation);
+        match conflicts.into_iter().find(needs_recall) {
+            Some(Blocked { delegation, .. }) => ExpiryPlan::Recall { delegation },
+            None => ExpiryPlan::Wait,
+        }
     }
 
     /// Whether this recall would tell the holder something new. [`Cause::Expiry`] says only that the delegation is

@@ -15,11 +15,12 @@
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};
+use super::quotas::RestoredQuota;
 use super::ranges::{FilePosition, QuotaCheck};
 use super::rename::SeenInodes;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{AttributeChanges, Ino, Location, Name, NewNode, Outcome, Quota, Refusal, RenameMode, Reply, RestoreStep};
+use crate::{AttributeChanges, Ino, Location, Name, NewNode, Outcome, Refusal, RenameMode, Reply, RestoreStep};
 use keelfs_base::limits::{LINKS_MAX, RESTORED_BYTES_MAX};
 
 impl State {
@@ -43,16 +44,7 @@ impl State {
                 self.check_link(*ino, *parent, name, LINKS_MAX)?;
                 self.add_link(entry, *ino, *parent, name)
             }
-            RestoreStep::Copy { from, to, offset } => {
-                // The file has its saved mtime already, which the copy must not change.
-                let mtime = self.file(*to)?.mtime;
-                let source = FilePosition { ino: *from, offset: *offset };
-                let target = FilePosition { ino: *to, offset: *offset };
-                let up_to_the_end = u64::MAX;
-                let copied = self.copy_range(entry, source, target, up_to_the_end, QuotaCheck::Skip)?;
-                self.update_inode(*to, |inode| inode.mtime = mtime);
-                Ok(copied)
-            }
+            RestoreStep::Copy { from, to, offset } => self.copy_restored(entry, *from, *to, *offset),
             RestoreStep::Rename { directory, name, inner, to } => {
                 self.rename_restored(entry, *directory, name, *inner, to, RenameMode::NoReplace)
             }
@@ -60,11 +52,11 @@ impl State {
                 self.rename_restored(entry, *directory, name, *inner, to, RenameMode::Replace)
             }
             RestoreStep::Exchange { directory, name, inner, quota } => {
-                self.exchange_restored(entry, *directory, name, *inner, *quota)
+                self.exchange_restored(entry, *directory, name, *inner, RestoredQuota::from_step(*quota))
             }
             RestoreStep::Merge { directory, name, inner, quota, only_adds } => {
                 let plan = self.plan_merge(*directory, name, *inner, *only_adds)?;
-                self.merge(entry, &plan, *quota)
+                self.merge(entry, &plan, RestoredQuota::from_step(*quota))
             }
         }
     }
@@ -98,6 +90,18 @@ impl State {
         self.set_attributes(entry, ino, changes)
     }
 
+    /// Copy the content of `from` to `to`, from `offset` on, as far as one command can.
+    fn copy_restored(&mut self, entry: &Entry, from: Ino, to: Ino, offset: u64) -> Outcome {
+        // The file has its saved mtime already, which the copy must not change.
+        let mtime = self.file(to)?.mtime;
+        let source = FilePosition { ino: from, offset };
+        let target = FilePosition { ino: to, offset };
+        let up_to_the_end = u64::MAX;
+        let copied = self.copy_range(entry, source, target, up_to_the_end, QuotaCheck::Skip)?;
+        self.update_inode(to, |inode| inode.mtime = mtime);
+        Ok(copied)
+    }
+
     /// Make the hidden inode `inner` visible, by renaming it from `name` to `to` within `directory`.
     fn rename_restored(
         &mut self,
@@ -122,21 +126,24 @@ impl State {
     }
 
     /// Make the entries of the hidden directory `inner` visible, by exchanging them with those of `outer`, the
-    /// directory that contains it. `quota` is the new quota of `outer`; with `None`, the old quota stays.
+    /// directory that contains it.
     fn exchange_restored(
         &mut self,
         entry: &Entry,
         outer: Ino,
         name: &Name,
         inner: Ino,
-        quota: Option<Quota>,
+        quota: RestoredQuota,
     ) -> Outcome {
         // A restore may exchange more names than the command `ExchangeEntries` may.
         self.check_exchange(outer, name, inner, RESTORED_BYTES_MAX)?;
 
-        // A new quota of `outer` was saved with the tree, which may have exceeded it even then. That must not fail the
-        // restore, and the old quota ends. So in that case only the quotas above `outer` are checked.
-        let lowest_checked = if quota.is_some() { self.derived.parent(outer) } else { Some(outer) };
+        let lowest_checked = match quota {
+            RestoredQuota::KeepOld => Some(outer),
+            // The tree may have exceeded its quota when it was saved, which must not fail the restore. So only the
+            // quotas above `outer` are checked. The root has none above it.
+            RestoredQuota::Replace(_) => self.derived.parent(outer),
+        };
         if let Some(lowest) = lowest_checked {
             let new = self.derived.total(inner);
             let old = self.total_beside(outer, inner);
@@ -147,9 +154,7 @@ impl State {
         }
 
         self.swap_entries(entry, outer, name, inner);
-        if let Some(quota) = quota {
-            self.put_quota(outer, quota.is_limited().then_some(quota));
-        }
+        self.restore_quota(outer, quota);
         Ok(Reply::Done)
     }
 

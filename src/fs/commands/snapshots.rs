@@ -86,7 +86,7 @@ impl State {
             return Err(TOO_MANY);
         }
 
-        let tree = self.tree_to_keep();
+        let tree = self.tree_for_snapshot();
         let record = SnapshotRecord {
             name: name.clone(),
             schedule: schedule.cloned(),
@@ -148,7 +148,7 @@ impl State {
         shortage: Shortage,
     ) {
         let count_before = snapshots.all().len();
-        snapshots.give_up(through, spared);
+        snapshots.remove_expendable(through, spared);
         if self.format >= SPARED_FORMAT && snapshots.all().len() < count_before {
             snapshots.early_deletion = Some(EarlyDeletion { time: entry.clock, shortage });
         }
@@ -157,7 +157,7 @@ impl State {
     /// The tree for a new snapshot: the live tree without its orphans. A deleted file stays an orphan for some seconds,
     /// until all mounts have reported that they do not use it. In a snapshot, it would keep its data although no name
     /// leads to it.
-    fn tree_to_keep(&self) -> State {
+    fn tree_for_snapshot(&self) -> State {
         let mut tree = self.clone();
         if self.format >= NO_ORPHANS_FORMAT {
             for (ino, _) in self.orphans.iter() {
@@ -203,25 +203,29 @@ impl State {
             return Ok(());
         }
 
-        // No snapshot is taken if users would see no difference from the schedule's last snapshot.
-        let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
-        let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
-        let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
-
-        // A late run does not delay the following ones. If an hourly run is 10 minutes late, or 2 hours and 10 minutes,
-        // the next one is due after 50 minutes: missed runs are not made up for. After a shortage, the schedule records
-        // the failure and tries again soon.
-        let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);
-        let (pause_ns, failure) = match taken {
-            Ok(()) => (due.every_ns.saturating_sub(late_ns), None),
-            Err(Refusal::NoSnapshot(shortage)) => (due.every_ns.min(RETRY_NS), Some(shortage)),
+        let result = if self.is_unchanged_since_last_run(schedule) {
+            Ok(())
+        } else {
+            self.take_snapshot(entry, name, Some(schedule), verdict)
+        };
+        let updated = match result {
+            Ok(()) => Schedule { next: next_regular_run(entry, &due), failure: None, ..due },
+            Err(Refusal::NoSnapshot(shortage)) => {
+                let retry = entry.deadline_after(due.every_ns.min(RETRY_NS));
+                Schedule { next: retry, failure: Some(shortage), ..due }
+            }
             // The name is taken or invalid. The schedule stays due, and the leader proposes another name a second
             // later.
             Err(refusal) => return Err(refusal),
         };
-        let next = entry.deadline_after(pause_ns);
-        self.snapshots.schedules.insert(schedule.clone(), Schedule { next, failure, ..due });
+        self.snapshots.schedules.insert(schedule.clone(), updated);
         Ok(())
+    }
+
+    /// Whether the schedule has a snapshot, and users would see no difference between its newest one and a new one.
+    fn is_unchanged_since_last_run(&self, schedule: &Name) -> bool {
+        let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
+        last.is_some_and(|last| last.tree.visible_hash() == self.tree_for_snapshot().visible_hash())
     }
 
     /// Delete the scheduled snapshots up to the index `through` because the disks are full, and record that in their
@@ -242,6 +246,14 @@ impl State {
         }
         self.snapshots = after;
     }
+}
+
+/// When a schedule that has run in this entry is due again. A late run does not delay the following ones, and missed
+/// runs are not made up for: if an hourly run is 10 minutes late, or 2 hours and 10 minutes, the next one is due after
+/// 50 minutes.
+fn next_regular_run(entry: &Entry, schedule: &Schedule) -> ClusterTime {
+    let late_ns = entry.now.0.saturating_sub(schedule.next.0).checked_rem(schedule.every_ns).unwrap_or(0);
+    entry.deadline_after(schedule.every_ns.saturating_sub(late_ns))
 }
 
 /// The first number from `next_number` on that no snapshot has. The numbers wrap around after [`NUMBER_MASK`].

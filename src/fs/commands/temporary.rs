@@ -108,7 +108,7 @@ impl State {
 
     /// Update the deadline of a file that is about to get a name in `parent`. The first name of a file counts as its
     /// creation. A further name ends the deadline if the names would belong to different folders.
-    pub(super) fn update_deadline_before_link(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
+    pub(super) fn inherit_or_end_folder_deadline(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
@@ -156,12 +156,10 @@ impl State {
                 if inode.is_directory() && !inode.is_temporary_folder() {
                     unvisited.push(ino);
                 }
-                // A file with hard links may also have names that are not below `top`. The next incremental backup must
-                // save the file under these names too, so all its directories are marked as moved.
-                if inode.expires_inside() && !inode.is_directory() && inode.nlink > 1 {
-                    for parent in self.derived.parents(ino).collect_vec() {
-                        self.mark_moved(entry, parent);
-                    }
+                let is_hard_linked = !inode.is_directory() && inode.nlink > 1;
+                if is_hard_linked && inode.expires_inside() {
+                    // Some names may not be below `top`. The next incremental backup must save the file there too.
+                    self.mark_parents_moved(entry, ino);
                 }
                 self.end_folder_deadline(ino);
             }
@@ -188,6 +186,12 @@ impl State {
 
     pub(super) fn put_deadline(&mut self, ino: Ino, deadline: ExpirySetting<ClusterTime>) {
         self.update_inode(ino, |inode| inode.rare.update(|rare| rare.deadline = deadline));
+    }
+
+    fn mark_parents_moved(&mut self, entry: &Entry, ino: Ino) {
+        for parent in self.derived.parents(ino).collect_vec() {
+            self.mark_moved(entry, parent);
+        }
     }
 
     fn mark_moved(&mut self, entry: &Entry, directory: Ino) {

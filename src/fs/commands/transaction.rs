@@ -35,6 +35,9 @@ use keelfs_base::limits::{TRANSACTION_PIECES_MAX, TRANSACTION_STEPS_MAX};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Stands for the version of a free name, or of an inode that does not exist. No file has this version.
+const NO_VERSION: LogIndex = LogIndex(0);
+
 impl State {
     /// Create a piece with the body of this entry as its content.
     pub(super) fn stage(&mut self, entry: &Entry, length: u32) -> Outcome {
@@ -67,7 +70,7 @@ impl State {
         let mut after = self.clone();
         let mut changed = Vec::new();
         for (step, position) in steps.iter().zip(positions) {
-            if let Err(why) = after.take_step(entry, step) {
+            if let Err(why) = after.execute_step(entry, step) {
                 // A deliberate bug, which the simulation must find: the first change stays although a later step fails.
                 if bugs::is_enabled(Bug::TornTransaction) && changed.len() == 1 {
                     *self = after;
@@ -86,8 +89,8 @@ impl State {
         }
         *self = after;
 
-        // The reply has a version for each step: that of the file which the step leaves, or 0 for a removal.
-        let versions = steps.iter().map(|step| step.target().map_or(LogIndex(0), |at| self.version_at(at)));
+        // The reply has a version for each step: that of the file which the step leaves. A removal leaves none.
+        let versions = steps.iter().map(|step| step.target().map_or(NO_VERSION, |at| self.version_at(at)));
         Ok(Reply::Committed { index: entry.index, versions: versions.collect() })
     }
 
@@ -103,12 +106,15 @@ impl State {
         entry: &Entry,
         given: impl Iterator<Item = Ino>,
     ) -> Result<BTreeSet<Ino>, Refusal> {
-        let is_piece =
-            |inode: &Inode| !inode.is_linked() && inode.creator == entry.session && inode.ctime == inode.btime;
+        let is_piece = |inode: &Inode| {
+            let never_had_name = !inode.is_linked() && inode.ctime == inode.btime;
+            never_had_name && inode.creator == entry.session
+        };
         let mut pieces = BTreeSet::new();
         for ino in given {
             let is_new = pieces.insert(ino);
-            if !is_new || !self.file(ino).is_ok_and(is_piece) {
+            let is_valid = is_new && self.file(ino).is_ok_and(is_piece);
+            if !is_valid {
                 return Err(Refusal::Invalid);
             }
         }
@@ -130,28 +136,30 @@ impl State {
         }
     }
 
-    fn take_step(&mut self, entry: &Entry, step: &Step) -> Outcome {
+    fn execute_step(&mut self, entry: &Entry, step: &Step) -> Outcome {
         match step {
             Step::Write { at, pieces, mode, is_ephemeral: false } => self.write_pieces(entry, at, pieces, *mode),
-            Step::Write { at, pieces, mode, is_ephemeral: true } => {
-                // The end of the session removes all names of an ephemeral file. A file that exists at this name may
-                // have hard links, which must stay. So the name gets a new file.
-                if self.ino_at(at).is_some() {
-                    self.unlink(entry, at.parent, &at.name, None)?;
-                }
-                self.write_pieces(entry, at, pieces, *mode)?;
-                let ino = self.ino_at(at).ok_or(Refusal::NoSuchName)?;
-                // The file ends with the session, so it does not keep a deadline that it has inherited from its
-                // directory.
-                self.change_deadline(entry, ino, ExpiryChange::Clear);
-                self.set_ephemeral(entry, ino, true)
-            }
+            Step::Write { at, pieces, mode, is_ephemeral: true } => self.write_ephemeral(entry, at, pieces, *mode),
             Step::Rename { from, to } => self.rename(entry, from, to, RenameMode::Replace, SeenInodes::UNCHECKED),
             Step::Remove { at } => match self.unlink(entry, at.parent, &at.name, None) {
                 Err(Refusal::IsDirectory) => self.remove_directory(entry, at.parent, &at.name, None),
                 removed => removed,
             },
         }
+    }
+
+    /// Put a new, ephemeral file with the contents of these pieces at a name.
+    fn write_ephemeral(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
+        // The end of the session removes all names of an ephemeral file. A file that exists at this name may have hard
+        // links, which must stay. So the name gets a new file.
+        if self.ino_at(at).is_some() {
+            self.unlink(entry, at.parent, &at.name, None)?;
+        }
+        self.write_pieces(entry, at, pieces, mode)?;
+        let ino = self.ino_at(at).ok_or(Refusal::NoSuchName)?;
+        // The file ends with the session, so it does not keep a deadline that it has inherited from its directory.
+        self.change_deadline(entry, ino, ExpiryChange::Clear);
+        self.set_ephemeral(entry, ino, true)
     }
 
     /// Create or overwrite the file at a name, with the contents of these pieces.
@@ -247,13 +255,11 @@ impl State {
         self.ino_at(step.target()?)
     }
 
-    /// The version of the inode at a name, or 0 if the name is free.
     fn version_at(&self, at: &Location) -> LogIndex {
-        self.ino_at(at).map_or(LogIndex(0), |ino| self.version_of(ino))
+        self.ino_at(at).map_or(NO_VERSION, |ino| self.version_of(ino))
     }
 
-    /// The version of an inode, or 0 if the inode does not exist.
     fn version_of(&self, ino: Ino) -> LogIndex {
-        self.inodes.get(&ino).map_or(LogIndex(0), |inode| inode.version)
+        self.inodes.get(&ino).map_or(NO_VERSION, |inode| inode.version)
     }
 }

@@ -58,13 +58,15 @@ impl State {
     /// Check that the inode stays within its limits if the attribute gets this value. `None` stands for its removal.
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let total_after = self.xattr_bytes_after(ino, name, value) as usize;
-        let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
-        let must_check_list = is_new && self.format >= LIST_LIMIT_FORMAT;
-        if total_after > XATTRS_BYTES_MAX || (must_check_list && !self.list_fits(ino, name, total_after)) {
-            Err(Refusal::XattrsFull)
-        } else {
-            Ok(())
+        if total_after > XATTRS_BYTES_MAX {
+            return Err(Refusal::XattrsFull);
         }
+        let adds_name = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
+        let must_check_list = adds_name && self.format >= LIST_LIMIT_FORMAT;
+        if must_check_list && !self.list_fits(ino, name, total_after) {
+            return Err(Refusal::XattrsFull);
+        }
+        Ok(())
     }
 
     /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. With a longer list that call

@@ -94,8 +94,7 @@ impl State {
             return Err(Refusal::Invalid);
         }
 
-        // If delegations are in the way of the command, recall them, and refuse the command for now.
-        self.recall_and_refuse(self.conflicts(command))?;
+        self.recall_and_refuse_if_any(self.conflicts(command))?;
         match command {
             Command::Recall(blocked) => {
                 self.recall(*blocked);
@@ -145,15 +144,17 @@ impl State {
             return Err(Refusal::TooManyOutstanding);
         }
 
-        // If delegations are in the way of the command, recall them, and refuse the command without keeping the result.
+        self.execute_and_keep_result(entry, request, body_length)
+    }
+
+    /// Execute a request that has no kept result. Each `?` here returns `Delegated`, which is not kept.
+    fn execute_and_keep_result(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
         let command = &request.command;
-        self.recall_and_refuse(self.conflicts(command))?;
+        self.recall_and_refuse_if_any(self.conflicts(command))?;
         let outcome = self.check_body_and_format(command, body_length).and_then(|()| self.execute(entry, command));
 
-        // A delegation reserves space in quotas for its queued changes. If a quota has refused this command, the
-        // command might fit without these reserves. So recall the delegations that have them, and return `Delegated`
-        // instead of keeping `QuotaExceeded`.
-        self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
+        // A command that a quota has refused might fit without the space that delegations have reserved in the quota.
+        self.recall_and_refuse_if_any(self.reserves_in_the_way(command, &outcome))?;
         if matches!(outcome, Err(Refusal::LockConflict)) {
             self.recall_overdue_lock_holder(request)?;
         }
@@ -169,7 +170,7 @@ impl State {
         let Command::Lock { ino, owner, range, mode, pid, .. } = &request.command else { return Ok(()) };
         let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
         if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
-            self.recall_and_refuse(vec![blocked])?;
+            self.recall_and_refuse_if_any(vec![blocked])?;
         }
         Ok(())
     }

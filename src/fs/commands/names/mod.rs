@@ -70,7 +70,7 @@ impl State {
         //
         // In a folder for temporary files, a file gets the folder's deadline with its first name. It loses that
         // deadline when it gets a further name elsewhere.
-        self.update_deadline_before_link(entry, ino, parent);
+        self.inherit_or_end_folder_deadline(entry, ino, parent);
         // `keelfs update --rename` writes a nameless file, the *draft*, links it, and renames it over the old file. The
         // draft is ephemeral from its link to its rename, so that a client that fails in between leaves nothing behind.
         self.begin_draft(entry, ino, name);

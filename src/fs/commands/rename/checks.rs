@@ -11,6 +11,9 @@ use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Ino, LogIndex, Refusal, RenameMode};
 
+/// As the version in `user.keelfs.replace-if`, this demands that the new name is free.
+const NO_FILE: LogIndex = LogIndex(0);
+
 impl State {
     /// Fails if a directory would be moved below itself, in either direction of an exchange.
     pub(super) fn check_no_loop(
@@ -72,14 +75,14 @@ pub(super) fn check_target(mode: RenameMode, source: &Inode, target: Option<&Ino
 }
 
 /// A program can make the next rename of a file conditional, by setting the attribute `user.keelfs.replace-if` of
-/// `source` to the version that `target` must have. Check that condition, if there is one. The version 0 means that the
-/// new name must be free.
+/// `source` to the version that `target` must have. Check that condition, if there is one.
 pub(super) fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
-    match (source.replace_if(), target) {
-        (None, _) | (Some(LogIndex(0)), None) => Ok(()),
-        (Some(LogIndex(0)), Some(_)) => Err(Refusal::NameTaken),
-        (Some(_), None) => Err(Refusal::NoSuchName),
-        (Some(version), Some(target)) if version == target.version => Ok(()),
-        (Some(_), Some(target)) => Err(Refusal::VersionMismatch { current: target.version }),
+    let Some(expected) = source.replace_if() else { return Ok(()) };
+    match (expected, target) {
+        (NO_FILE, None) => Ok(()),
+        (NO_FILE, Some(_)) => Err(Refusal::NameTaken),
+        (_, None) => Err(Refusal::NoSuchName),
+        (_, Some(target)) if target.version == expected => Ok(()),
+        (_, Some(target)) => Err(Refusal::VersionMismatch { current: target.version }),
     }
 }

@@ -17,6 +17,7 @@ pub(crate) use request::SeenInodes;
 use crate::state::{Entry, State};
 use crate::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 use checks::{check_replace_if, check_target, target_changed};
+use moves::OldName;
 use request::Move;
 
 impl State {
@@ -62,15 +63,14 @@ impl State {
             self.end_draft(moved, replaced)?;
         }
 
-        // `relink` moves the inode to the new name. Its last argument is the directory that gets a whiteout, if any.
         // `check_target` has refused an `Exchange` whose new name is free.
         match (mode, replaced) {
             (RenameMode::Exchange, Some(other)) => self.exchange(entry, rename, other),
             (RenameMode::Whiteout, _) => {
                 let directory = self.directory(from.parent)?.clone();
-                self.relink(entry, rename, Some(directory));
+                self.move_to_new_name(entry, rename, OldName::BecomesWhiteout { directory: &directory });
             }
-            _ => self.relink(entry, rename, None),
+            _ => self.move_to_new_name(entry, rename, OldName::IsRemoved),
         }
         self.attributes_reply(moved)
     }

@@ -24,20 +24,22 @@ pub(crate) const MOVES_FORMAT: u32 = 5;
 /// A *whiteout*, which a rename can leave at the old name: a device with mode 0 that overlayfs reads as a deleted name.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
+/// What happens to the old name of a moved inode.
+#[derive(Clone, Copy)]
+pub(super) enum OldName<'a> {
+    IsRemoved,
+    /// A new whiteout takes the name, and inherits from `directory`, which contains the name.
+    BecomesWhiteout {
+        directory: &'a Inode,
+    },
+}
+
 impl State {
     /// Give the moved inode its new name, in place of the replaced inode if there is one.
-    ///
-    /// If `whiteout_in` is `None`, the old name is removed. Otherwise a new whiteout takes the old name, and
-    /// `whiteout_in` is the inode of the old directory, which is needed to create the whiteout.
-    pub(super) fn relink(
-        &mut self,
-        entry: &Entry,
-        Move { from, to, moved, replaced }: Move,
-        whiteout_in: Option<Inode>,
-    ) {
+    pub(super) fn move_to_new_name(&mut self, entry: &Entry, rename: Move, old_name: OldName) {
+        let Move { from, to, moved, replaced } = rename;
         // For the event that watchers get: the replaced inode, if it loses its last name.
         let deleted = replaced.filter(|ino| self.has_one_name(*ino));
-        let has_whiteout = whiteout_in.is_some();
         // An editor saves a file by replacing it with a new one. In a folder for temporary files, the new file has got
         // a deadline from the folder, which is what `expires_inside` tests. If the old file had no such deadline,
         // saving must not make the file temporary.
@@ -46,12 +48,12 @@ impl State {
             self.end_folder_deadline(moved);
         }
 
-        match whiteout_in {
-            Some(directory) => {
-                let ino = self.create_inode(entry, from.parent, &directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
+        match old_name {
+            OldName::BecomesWhiteout { directory } => {
+                let ino = self.create_inode(entry, from.parent, directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
                 self.replace_dentry(entry, from.parent, &from.name, ino);
             }
-            None => self.remove_name(entry, from.parent, &from.name),
+            OldName::IsRemoved => self.remove_name(entry, from.parent, &from.name),
         }
         match replaced {
             Some(other) => {
@@ -61,13 +63,20 @@ impl State {
             None => self.add_name(entry, to.parent, &to.name, moved),
         }
         self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
-        let gets_new_version = replaced.is_some();
-        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, gets_new_version));
+        self.update_metadata(entry, moved, |inode| {
+            mark_if_directory(inode, entry);
+            clear_precondition(inode, entry);
+            if replaced.is_some() {
+                inode.version = entry.index;
+            }
+        });
 
         if let Some(old_site) = self.event_site(from.parent, &from.name) {
             self.record_event_with_deleted(EventKind::Rename { from: old_site }, to.parent, &to.name, moved, deleted);
         }
-        if has_whiteout && let Some(whiteout) = self.dentry(from.parent, &from.name) {
+        if let OldName::BecomesWhiteout { .. } = old_name
+            && let Some(whiteout) = self.dentry(from.parent, &from.name)
+        {
             self.record_event_at(EventKind::Create, from.parent, &from.name, whiteout.ino);
         }
     }
@@ -83,13 +92,16 @@ impl State {
         // gets the new version.
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
-        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older));
-        // `other` is updated as `finish_move` does it, except that `other` keeps its `replace-if`. This rename has
-        // checked only the precondition of `moved`.
-        self.update_metadata(entry, other, |inode| {
-            if entry.format >= MOVES_FORMAT && inode.is_directory() {
-                inode.mark_moved(entry.index);
+        self.update_metadata(entry, moved, |inode| {
+            mark_if_directory(inode, entry);
+            clear_precondition(inode, entry);
+            if moved_is_older {
+                inode.version = entry.index;
             }
+        });
+        // `other` keeps its precondition, because this rename has checked only that of `moved`.
+        self.update_metadata(entry, other, |inode| {
+            mark_if_directory(inode, entry);
             if !moved_is_older {
                 inode.version = entry.index;
             }
@@ -104,15 +116,20 @@ impl State {
     }
 }
 
-/// Update the moved inode: record the move of a directory, or clear the precondition of any other inode.
-fn finish_move(inode: &mut Inode, entry: &Entry, gets_new_version: bool) {
-    if entry.format >= MOVES_FORMAT && inode.is_directory() {
+/// Record the move in the inode, if it is a directory and the format records moves.
+fn mark_if_directory(inode: &mut Inode, entry: &Entry) {
+    if records_moves(inode, entry) {
         inode.mark_moved(entry.index);
-    } else {
-        // A precondition applies to one rename only. A directory gets here only in older formats, and never has one.
+    }
+}
+
+/// A precondition applies to one rename only. A directory never has one: it uses that field to record its moves.
+fn clear_precondition(inode: &mut Inode, entry: &Entry) {
+    if !records_moves(inode, entry) {
         inode.rare.update(|rare| rare.replace_if = None);
     }
-    if gets_new_version {
-        inode.version = entry.index;
-    }
+}
+
+fn records_moves(inode: &Inode, entry: &Entry) -> bool {
+    entry.format >= MOVES_FORMAT && inode.is_directory()
 }
