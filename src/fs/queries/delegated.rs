@@ -31,17 +31,7 @@ impl State {
 
     /// As [`State::blockers`], for a client whose paths begin at the directory `root`.
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
-        let delegations = &self.delegations;
-        let mut blockers = Vec::new();
-        let has_other_holders = delegations.active.iter().any(|(session, _)| *session != asker);
-        // `ReadWithoutRecall` is a deliberate bug for the simulation: the answer lacks the queued changes.
-        if has_other_holders && !bugs::is_enabled(Bug::ReadWithoutRecall) {
-            for ino in self.needed_by(root, query) {
-                if let Some(other) = delegations.holder(ino).filter(|session| *session != asker) {
-                    blockers.extend(delegations.blocked(other, Cause::Inode(ino)));
-                }
-            }
-        }
+        let mut blockers = self.holders_in_the_way(root, query, asker);
 
         // A test may find a conflicting lock of an overdue mount. The leader ends that mount's session only when the
         // state records that the lock is needed. A query records nothing, but a recall is a log entry. So the overdue
@@ -54,6 +44,21 @@ impl State {
         blockers.sort_by_key(|blocked| blocked.delegation);
         blockers.dedup_by_key(|blocked| blocked.delegation);
         blockers
+    }
+
+    /// The delegations of other sessions that have an inode which the answer needs, once for each such inode.
+    fn holders_in_the_way(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
+        let delegations = &self.delegations;
+        let has_no_other_holders = delegations.active.iter().all(|(session, _)| *session == asker);
+        // `ReadWithoutRecall` is a deliberate bug for the simulation: the answer lacks the queued changes.
+        if has_no_other_holders || bugs::is_enabled(Bug::ReadWithoutRecall) {
+            return Vec::new();
+        }
+        let blocked_by_other = |ino| {
+            let other = delegations.holder(ino).filter(|session| *session != asker)?;
+            delegations.blocked(other, Cause::Inode(ino))
+        };
+        self.needed_by(root, query).into_iter().filter_map(blocked_by_other).collect()
     }
 
     /// The inodes whose queued changes the answer must contain.

@@ -23,6 +23,23 @@ struct Side<'a> {
     is_new: bool,
 }
 
+/// How the content of an inode that is no directory is compared.
+#[derive(Clone, Copy)]
+enum Comparison {
+    /// The inode has a name in both trees, and is compared with itself. Its version tells whether it has changed.
+    ByVersion,
+    /// The inode may be a restored copy, which has another version than its original, but the same hash of its extents.
+    /// This visits all extents, and so costs much more.
+    ByExtents,
+}
+
+/// The visit of one name of a differing inode.
+enum Step {
+    Listed(DifferingName),
+    /// The name is outside the compared directory. It is a step too, so that the limit of steps bounds the work.
+    Outside,
+}
+
 impl State {
     /// One page of the differences between the directories `old_top` and `new_top`. The number of an inode in a
     /// snapshot contains the number of that snapshot, so these two numbers also select the two trees.
@@ -34,18 +51,18 @@ impl State {
         let new = Side { tree: self.tree_of(new_top)?, top: new_top.live(), is_new: true };
         let (first_ino, _) = from;
 
-        // Each name of each differing inode is one step: its position, and the name for the answer. A name outside the
-        // compared directories is `None`, but still a step, so that the limit of steps bounds the work for one page.
         let mut steps = differing_inodes(old.tree, new.tree, first_ino).flat_map(|ino| {
             let is_in_both = old.tree.linked_inode(ino).is_ok() && new.tree.linked_inode(ino).is_ok();
-            let names = old.names_of(ino, is_in_both).chain(new.names_of(ino, is_in_both));
+            let comparison = if is_in_both { Comparison::ByVersion } else { Comparison::ByExtents };
+            let steps = old.steps_for(ino, comparison).chain(new.steps_for(ino, comparison));
             let positions = (0..).map(move |position| (ino, position));
-            positions.zip(names).filter(|(position, _)| *position >= from)
+            positions.zip(steps).filter(|(position, _)| *position >= from)
         });
 
         let mut names = Vec::new();
         let mut path_bytes = 0_usize;
-        for name in steps.by_ref().take(DIFFERENCES_ANSWER_STEPS_MAX).filter_map(|(_, name)| name) {
+        for (_, step) in steps.by_ref().take(DIFFERENCES_ANSWER_STEPS_MAX) {
+            let Step::Listed(name) = step else { continue };
             path_bytes = path_bytes.saturating_add(name.path.len());
             names.push(name);
             if path_bytes >= DIFFERENCES_ANSWER_PATH_BYTES_MAX {
@@ -71,46 +88,37 @@ impl State {
         Some(path)
     }
 
-    /// The fingerprint of an inode in this tree. `is_in_both` says that the inode has a name in both compared trees.
-    fn fingerprint(&self, ino: Ino, inode: &Inode, is_in_both: bool) -> u128 {
-        let content = match &inode.kind {
+    /// The fingerprint of an inode in this tree.
+    fn fingerprint(&self, ino: Ino, inode: &Inode, comparison: Comparison) -> u128 {
+        let content = match (&inode.kind, comparison) {
             // A directory does not count as modified if only its entries or its times have changed.
-            InodeKind::Directory { default_ttl_ns, .. } => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
-            // An inode in both trees is compared with itself, and its version tells whether the content has changed.
-            // That is much cheaper than the general case below, which visits all extents of the file.
-            _ if is_in_both => hash_of(&(inode.version, inode.mtime)),
-            // A restored copy has another version than its original, but the same hash of its extents.
-            kind => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
+            (InodeKind::Directory { default_ttl_ns, .. }, _) => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
+            (_, Comparison::ByVersion) => hash_of(&(inode.version, inode.mtime)),
+            (kind, Comparison::ByExtents) => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
         };
         hash_of(&(content, inode.mode, inode.uid, inode.gid, inode.is_lasting(), self.xattrs_of(ino).collect_vec()))
     }
 }
 
 impl<'a> Side<'a> {
-    /// One item for each name of an inode in this tree: `None` if the name is outside the compared directory. That
-    /// directory itself has a further item, with the path `/`.
-    fn names_of(self, ino: Ino, is_in_both: bool) -> impl Iterator<Item = Option<DifferingName>> + 'a {
+    /// One step for each name of an inode in this tree. The compared directory has a further one, with the path `/`.
+    fn steps_for(self, ino: Ino, comparison: Comparison) -> impl Iterator<Item = Step> + 'a {
         let Side { tree, top, is_new } = self;
-        // An inode that this tree lacks has no items.
+        // An inode that this tree lacks has no steps.
         tree.inode(ino).into_iter().flat_map(move |inode| {
             let kind = inode.file_kind();
-            let fingerprint = tree.fingerprint(ino, inode, is_in_both);
-            let named = move |parent, path: Vec<u8>| DifferingName {
-                is_new,
-                ino,
-                parent,
-                path: path.into(),
-                kind,
-                fingerprint,
+            let fingerprint = tree.fingerprint(ino, inode, comparison);
+            let listed = move |parent, path: Vec<u8>| {
+                Step::Listed(DifferingName { is_new, ino, parent, path: path.into(), kind, fingerprint })
             };
 
             // Within the comparison, the compared directory is the root, and so is given as its own parent.
-            let as_top = (ino == top).then(|| named(top, b"/".to_vec()));
-            let links = tree.links_of(ino).map(move |(parent, name)| {
-                let path = tree.path_below(top, parent, name)?;
-                Some(named(parent, path))
+            let as_top = (ino == top).then(|| listed(top, b"/".to_vec()));
+            let links = tree.links_of(ino).map(move |(parent, name)| match tree.path_below(top, parent, name) {
+                Some(path) => listed(parent, path),
+                None => Step::Outside,
             });
-            as_top.into_iter().map(Some).chain(links)
+            as_top.into_iter().chain(links)
         })
     }
 }

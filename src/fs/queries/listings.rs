@@ -7,7 +7,7 @@
 use crate::state::State;
 use crate::state::locks::InodeLocks;
 use crate::state::records::Session;
-use crate::{Answer, Ino, LockEntry, LockStatus, LockedFile, Refusal, SessionEntry, SessionId};
+use crate::{Answer, Ino, LockEntry, LockStatus, LockedFile, Name, Refusal, SessionEntry, SessionId};
 use bytes::Bytes;
 use keelfs_base::limits::{
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCK_ANSWER_STEPS_MAX, SESSION_ANSWER_ENTRIES_MAX,
@@ -42,11 +42,21 @@ impl Tally {
     }
 }
 
-/// The result of a search for the paths of an inode within a directory.
-struct PathsWithin {
-    /// The inode is within the directory, even if none of its paths can be shown.
-    is_within: bool,
-    paths: Vec<Bytes>,
+/// Where an inode is, relative to a directory.
+enum Place {
+    Outside,
+    /// `paths` is empty if none of the inode's paths can be shown.
+    Within {
+        paths: Vec<Bytes>,
+    },
+}
+
+/// A walk from one name of an inode towards the root.
+struct Walk {
+    /// The names that were passed, the lowest first.
+    names: Vec<Name>,
+    passes_directory: bool,
+    reaches_root: bool,
 }
 
 impl State {
@@ -95,10 +105,7 @@ impl State {
 
     /// The item of the answer for one inode. `None` if the inode is not within `under`.
     fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, tally: &mut Tally) -> Option<LockedFile> {
-        let PathsWithin { is_within, paths } = self.paths_within(ino, under, tally);
-        if !is_within {
-            return None;
-        }
+        let Place::Within { paths } = self.locate(ino, under, tally) else { return None };
 
         let held = locks
             .held()
@@ -118,34 +125,48 @@ impl State {
     /// Find whether an inode has a path through the directory `under`, and some of those paths. Every inode is within
     /// itself and within the root, even without a name. To bound the work, only the first [`NAMES_MAX`] names of a file
     /// count: a file that is within `under` only by a later name is taken to be outside.
-    fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
-        let are_all_within = ino == under || under == Ino::ROOT;
-        let mut found = PathsWithin { is_within: are_all_within, paths: Vec::new() };
+    fn locate(&self, ino: Ino, under: Ino, tally: &mut Tally) -> Place {
+        let is_always_within = ino == under || under == Ino::ROOT;
         if ino == Ino::ROOT {
-            found.paths.push(Bytes::from_static(b"/"));
-            return found;
+            return if is_always_within {
+                Place::Within { paths: vec![Bytes::from_static(b"/")] }
+            } else {
+                Place::Outside
+            };
         }
-        for (parent, name) in self.links_of(ino).take(NAMES_MAX) {
-            // Walk up to the root, and see whether the walk passes `under`.
-            let mut names = vec![name];
-            let mut at = parent;
-            let mut is_within = are_all_within || at == under;
-            while at != Ino::ROOT && names.len() < LEVELS_MAX {
-                let Some((above, directory_name)) = self.links_of(at).next() else { break };
-                names.push(directory_name);
-                at = above;
-                is_within |= at == under;
-            }
-            tally.steps = tally.steps.saturating_add(names.len());
-            found.is_within |= is_within;
 
-            let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
-            let is_usable = at == Ino::ROOT && path.len() <= PATH_BYTES_MAX;
-            if is_within && is_usable && found.paths.len() < PATHS_MAX {
-                found.paths.push(path);
+        let mut is_within = is_always_within;
+        let mut paths = Vec::new();
+        for (parent, name) in self.links_of(ino).take(NAMES_MAX) {
+            let walk = self.walk_up(parent, name, under);
+            tally.steps = tally.steps.saturating_add(walk.names.len());
+            let is_name_within = is_always_within || walk.passes_directory;
+            if !is_name_within {
+                continue;
+            }
+            is_within = true;
+
+            let path = walk.names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
+            let is_usable = walk.reaches_root && path.len() <= PATH_BYTES_MAX;
+            if is_usable && paths.len() < PATHS_MAX {
+                paths.push(path);
             }
         }
-        found
+        if is_within { Place::Within { paths } } else { Place::Outside }
+    }
+
+    /// Walk up from `name` in `parent`, past at most [`LEVELS_MAX`] names, and see whether the walk passes `directory`.
+    fn walk_up(&self, parent: Ino, name: Name, directory: Ino) -> Walk {
+        let mut names = vec![name];
+        let mut at = parent;
+        let mut passes_directory = at == directory;
+        while at != Ino::ROOT && names.len() < LEVELS_MAX {
+            let Some((above, directory_name)) = self.links_of(at).next() else { break };
+            names.push(directory_name);
+            at = above;
+            passes_directory |= at == directory;
+        }
+        Walk { names, passes_directory, reaches_root: at == Ino::ROOT }
     }
 }
 

@@ -20,10 +20,9 @@
 use crate::state::State;
 use crate::state::hashed_map::HashedMap;
 use crate::state::inode::Inode;
-use crate::state::packed_map::{Difference, RUN_ITEMS_MAX};
+use crate::state::packed_map::RUN_ITEMS_MAX;
 use crate::state::trees::Snapshot;
 use crate::{LogIndex, Name, Rewrite, Shortage, SnapshotCommand, SnapshotSize, Verdict};
-use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -133,7 +132,7 @@ impl State {
             let Some(oldest) = expendable.map(|record| record.index).min() else {
                 return Verdict::Lacks(Shortage::Memory);
             };
-            self.snapshots.give_up(oldest, &spared);
+            self.snapshots.remove_expendable(oldest, &spared);
             verdict = Verdict::FitsWithout(oldest);
         }
         verdict
@@ -206,52 +205,56 @@ impl State {
 
     /// The charge of this snapshot's tree, if `newer` is the next newer tree.
     fn charge_against(&self, newer: &State) -> u64 {
-        // Comparing the two trees misses one kind of copied run:
-        //
-        // 1. After the snapshot, a program duplicates a file. The duplicate shares the extents of the original.
-        // 2. That raises the counts of their bodies in the index of bodies, and so copies runs of that index.
-        // 3. The program deletes the duplicate. The trees are equal again, but no longer share those runs.
-        //
-        // So each extent that was shared between the times of the two trees is charged one run of that index. All of
-        // them together are charged at most the whole index.
-        let shared_since =
-            newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
-        let copied_counts = shared_since.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
-        let bodies = copied_counts.saturating_mul(COUNT_BYTES);
-
-        // Each closure gets one difference: the key, its value in this tree, and its value in the newer tree.
-        let inodes =
-            charge(&self.inodes, &newer.inodes, |(_, old, new)| old.map_or(0, |old| inode_extra_bytes(old, new)));
-        let dentries = charge(&self.dentries, &newer.dentries, |((_, name), old, _)| {
-            old.map_or(0, |_| name.as_bytes().len() as u64)
+        let bodies = self.body_index_charge(newer);
+        let inodes = map_charge(&self.inodes, &newer.inodes, |_, old, new| inode_extra_bytes(old, new));
+        let dentries = map_charge(&self.dentries, &newer.dentries, |(_, name), _, _| name.as_bytes().len() as u64);
+        let xattrs = map_charge(&self.xattrs, &newer.xattrs, |(_, name), value, _| {
+            value.len().saturating_add(name.len()) as u64
         });
-        let xattrs = charge(&self.xattrs, &newer.xattrs, |((_, name), old, _)| {
-            old.map(Bytes::len).map_or(0, |value_bytes| value_bytes.saturating_add(name.len()) as u64)
-        });
-        let quotas = charge(&self.quotas, &newer.quotas, |_| 0);
+        let quotas = map_charge(&self.quotas, &newer.quotas, no_extra_bytes);
         // Extents and corrections are small, and count half.
-        let extents = charge(&self.extents, &newer.extents, |_| 0) / 2;
-        let corrections = charge(&self.corrections, &newer.corrections, |_| 0) / 2;
+        let extents = map_charge(&self.extents, &newer.extents, no_extra_bytes) / 2;
+        let corrections = map_charge(&self.corrections, &newer.corrections, no_extra_bytes) / 2;
 
         [bodies, inodes, dentries, xattrs, quotas, extents, corrections].into_iter().fold(0, u64::saturating_add)
     }
+
+    /// The charge for copied runs in the index of bodies, which a comparison of the two trees would miss:
+    ///
+    /// 1. After the snapshot, a program duplicates a file. The duplicate shares the extents of the original.
+    /// 2. That raises the counts of their bodies in the index of bodies, and so copies runs of that index.
+    /// 3. The program deletes the duplicate. The trees are equal again, but no longer share those runs.
+    ///
+    /// So each extent that was shared between the times of the two trees is charged one run of that index. All of them
+    /// together are charged at most the whole index.
+    fn body_index_charge(&self, newer: &State) -> u64 {
+        let shared_since =
+            newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
+        let copied_counts = shared_since.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
+        copied_counts.saturating_mul(COUNT_BYTES)
+    }
 }
 
-/// The charge for the differences in one map. `extra_bytes` returns the memory that a difference keeps outside its run,
-/// such as the value of an attribute.
-fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
+/// The charge for the differences in one map. `extra_bytes(key, old_value, new_value)` is the memory that a changed or
+/// removed item of `old` keeps outside its run, such as the value of an attribute.
+fn map_charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     old: &HashedMap<K, V>,
     new: &HashedMap<K, V>,
-    extra_bytes: impl Fn(Difference<K, V>) -> u64,
+    extra_bytes: impl Fn(&K, &V, Option<&V>) -> u64,
 ) -> u64 {
     let mut total = 0_u64;
     let mut after_previous = Unbounded;
-    for difference @ (key, ..) in old.diff(new, None) {
+    for (key, old_value, new_value) in old.diff(new, None) {
         let items = old.range((after_previous, Included(key))).take(RUN_ITEMS_MAX).count() as u64;
-        total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(extra_bytes(difference));
+        let extra = old_value.map_or(0, |old_value| extra_bytes(key, old_value, new_value));
+        total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(extra);
         after_previous = Excluded(key);
     }
     total
+}
+
+fn no_extra_bytes<K, V>(_key: &K, _old: &V, _new: Option<&V>) -> u64 {
+    0
 }
 
 /// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory.

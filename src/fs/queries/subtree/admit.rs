@@ -13,7 +13,7 @@ use super::command_rules::{inodes_of, needs_the_whole_tree, releases_locks};
 use super::dependent::Dependent;
 use super::translate::{HasUsed, Subtree};
 use crate::state::State;
-use crate::state::touched::at_most;
+use crate::state::touched::{Object, at_most};
 use crate::{Command, Ino, Refusal};
 use keelfs_base::limits::OBJECTS_MAX;
 
@@ -24,20 +24,13 @@ impl State {
     /// The node runs this check like a query. So the result comes with its *dependencies*: the names and inodes whose
     /// change could alter the result.
     pub fn admit(&self, command: &Command, path: &[u8], has_used: HasUsed) -> Dependent<Result<Command, Refusal>> {
-        match (self.subtree(path, has_used), command) {
-            // These commands work even if the directory does not exist. They concern only the client's own sessions.
-            (
-                _,
-                Command::OpenSession { .. }
-                | Command::KeepAlive { .. }
-                | Command::SetLifetime { .. }
-                | Command::ReportLoss { .. }
-                | Command::RegisterMount(_)
-                | Command::ReportPrograms { .. }
-                | Command::CloseSession,
-            ) => Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) },
-            (Ok(subtree), _) => subtree.admit(command),
-            (Err(refusal), _) => Dependent::refused(refusal),
+        match self.subtree(path, has_used) {
+            // These commands work even if the directory does not exist.
+            _ if concerns_only_own_sessions(command) => {
+                Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) }
+            }
+            Ok(subtree) => subtree.admit(command),
+            Err(refusal) => Dependent::refused(refusal),
         }
     }
 }
@@ -66,20 +59,40 @@ impl Subtree<'_> {
             inodes.retain(|ino| self.state.links_of(*ino).any(|(parent, _)| self.branch.contains(parent)));
         }
 
-        let only_unlocks = releases_locks(&command);
-        // `above` has the names that lead to the directory. `translate` adds those from the directory to each inode.
+        match self.translate_command(&mut command) {
+            Ok(dependencies) => {
+                Dependent { value: Ok(command), dependencies: at_most(OBJECTS_MAX, dependencies.into_iter()) }
+            }
+            Err(refusal) => Dependent::refused(refusal),
+        }
+    }
+
+    /// Check and translate the inodes of a command. Returns what that depends on, such as the names that lead to the
+    /// directory, and from there to each inode.
+    fn translate_command(&self, command: &mut Command) -> Result<Vec<Object>, Refusal> {
+        let only_unlocks = releases_locks(command);
         let mut dependencies = self.above.clone();
-        for ino in inodes_of(&mut command) {
+        for ino in inodes_of(command) {
             // A file that was moved out may still be locked, and the client must be able to unlock it. So an unlock is
             // not checked, and only the number of the root needs translation.
             if only_unlocks && *ino != Ino::ROOT {
                 continue;
             }
-            let translation = self.translate(ino, &mut dependencies);
-            if let Err(refusal) = translation {
-                return Dependent::refused(refusal);
-            }
+            self.translate(ino, &mut dependencies)?;
         }
-        Dependent { value: Ok(command), dependencies: at_most(OBJECTS_MAX, dependencies.into_iter()) }
+        Ok(dependencies)
     }
+}
+
+fn concerns_only_own_sessions(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::OpenSession { .. }
+            | Command::KeepAlive { .. }
+            | Command::SetLifetime { .. }
+            | Command::ReportLoss { .. }
+            | Command::RegisterMount(_)
+            | Command::ReportPrograms { .. }
+            | Command::CloseSession
+    )
 }

@@ -58,21 +58,24 @@ impl Subtree<'_> {
         let answer_dependencies = self.state.dependencies(&query, &answer);
         let value = answer.map(|answer| self.shown_answer(&query, answer));
 
-        // For a file with several names, `shown_answer` counts those within the directory, and keeps the count in
-        // `links`. That count changes when any directory above any of the file's names is moved, which is too much for
-        // a cache to track. So such an answer is not cached, nor is one with more than `OBJECTS_MAX` dependencies.
-        let has_counted_links = !self.links.borrow().is_empty();
         let dependencies = match answer_dependencies {
-            Some(more) if !has_counted_links => at_most(OBJECTS_MAX, path_dependencies.into_iter().chain(more)),
-            _ => None,
+            _ if self.has_counted_links() => None,
+            Some(more) => at_most(OBJECTS_MAX, path_dependencies.into_iter().chain(more)),
+            None => None,
         };
         Dependent { value, dependencies }
+    }
+
+    /// Whether the answer shows a file with several names, and so has counted those within the directory. That count
+    /// changes when any directory above any of the file's names is moved, which is too much for a cache to track.
+    fn has_counted_links(&self) -> bool {
+        !self.link_counts.borrow().is_empty()
     }
 
     /// Answer a query whose inode is translated already, and lies within the directory.
     fn answer_inside(&self, query: &Query) -> Result<Answer, Refusal> {
         match query {
-            _ if self.shows_all() => self.state.answer(query),
+            _ if self.is_whole_tree() => self.state.answer(query),
             Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
             // Like the root, the directory is its own parent.
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),

@@ -49,13 +49,18 @@ impl Subtree<'_> {
     /// omits the names outside.
     pub fn shown(&self, attributes: Attributes) -> Attributes {
         let is_root = attributes.ino == self.root;
-        let nlink = match attributes.kind {
-            FileKind::Directory => attributes.nlink,
-            _ if attributes.nlink <= 1 || self.shows_all() => attributes.nlink,
-            // A listing may show one file many times, so `links` caches the count.
-            _ => *self.links.borrow_mut().entry(attributes.ino).or_insert_with(|| self.count_links(attributes.ino)),
+        let may_have_names_outside = attributes.kind != FileKind::Directory && attributes.nlink > 1;
+        let nlink = if may_have_names_outside && !self.is_whole_tree() {
+            self.cached_link_count(attributes.ino)
+        } else {
+            attributes.nlink
         };
         Attributes { ino: if is_root { Ino::ROOT } else { attributes.ino }, nlink, ..attributes }
+    }
+
+    /// As [`Subtree::count_links`]. A listing may show one file many times, so the count is cached.
+    fn cached_link_count(&self, ino: Ino) -> u32 {
+        *self.link_counts.borrow_mut().entry(ino).or_insert_with(|| self.count_links(ino))
     }
 
     /// The number of an inode's names within the directory.

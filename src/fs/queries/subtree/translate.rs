@@ -29,6 +29,9 @@ use std::collections::BTreeMap;
 /// certificate, the node remembers the used inodes and the seen versions.
 pub type HasUsed<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
 
+/// For [`HasUsed`]: the content does not matter.
+const ANY_VERSION: LogIndex = LogIndex(0);
+
 /// The directory of a scoped certificate, in one state.
 pub struct Subtree<'a> {
     pub(super) state: &'a State,
@@ -42,7 +45,7 @@ pub struct Subtree<'a> {
     pub(super) branch: Branch<'a>,
     /// Caches how many names lie within the directory, for each shown file with several names. A listing may show one
     /// file many times. The node makes a new `Subtree` for each query, so this cache begins empty for each.
-    pub(super) links: RefCell<BTreeMap<Ino, u32>>,
+    pub(super) link_counts: RefCell<BTreeMap<Ino, u32>>,
 }
 
 impl State {
@@ -58,7 +61,7 @@ impl State {
         }
         self.directory(root)?;
         let branch = Branch::new(&self.derived, root);
-        Ok(Subtree { state: self, root, above, has_used, branch, links: RefCell::default() })
+        Ok(Subtree { state: self, root, above, has_used, branch, link_counts: RefCell::default() })
     }
 }
 
@@ -69,7 +72,7 @@ impl Subtree<'_> {
     }
 
     /// Whether the directory is the root of the whole tree, as for a certificate that is scoped only to reading.
-    pub(super) fn shows_all(&self) -> bool {
+    pub(super) fn is_whole_tree(&self) -> bool {
         self.root == Ino::ROOT
     }
 
@@ -90,17 +93,12 @@ impl Subtree<'_> {
             *ino = self.root;
         }
         let inode = self.state.inode(*ino)?;
-        match self.names_to(*ino) {
-            Some(names) => dependencies.extend(names),
-            None => {
-                let is_orphan = !inode.is_linked();
-                let may_use = is_orphan && (self.shows_all() || self.shows_orphan(*ino, inode.version));
-                if !may_use {
-                    return Err(Refusal::NoSuchInode);
-                }
-            }
+        if let Some(names) = self.names_to(*ino) {
+            dependencies.extend(names);
+            return Ok(());
         }
-        Ok(())
+        let is_orphan = !inode.is_linked();
+        if is_orphan && self.may_use_orphan(*ino, inode.version) { Ok(()) } else { Err(Refusal::NoSuchInode) }
     }
 
     /// As [`Subtree::translate`], without the dependencies.
@@ -137,10 +135,13 @@ impl Subtree<'_> {
     }
 
     /// Whether the client may use this orphan, whose content has this version.
-    fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
+    fn may_use_orphan(&self, ino: Ino, version: LogIndex) -> bool {
+        if self.is_whole_tree() {
+            return true;
+        }
         // `last_parents` knows the directories that were above the orphan's last name.
         let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
-        let version_to_have_seen = if was_within { LogIndex(0) } else { version };
+        let version_to_have_seen = if was_within { ANY_VERSION } else { version };
         (self.has_used)(ino, version_to_have_seen)
     }
 }
