@@ -5,7 +5,7 @@
 //! KiB in use of a body of 1 MiB. Its rewrite copies 4 KiB, and saves the *dead* rest of the body. [`choose`] then
 //! picks the groups to rewrite.
 
-use super::rules::{Choice, Tally, choose};
+use super::rules::{Choice, FileActivity, Tally, choose};
 use super::window::{WINDOW_BYTES, Window, commands, copied};
 use crate::state::State;
 use crate::{CopiedExtent, Ino, LogIndex, RestoreStep, Rewrite};
@@ -76,18 +76,18 @@ impl RewritePolicy<'_> {
         }
 
         let groups = self.groups(&extents);
-        let is_idle = self.is_idle(ino);
-        let choice_now = choose(&groups, is_idle);
+        let activity = if self.is_idle(ino) { FileActivity::Idle } else { FileActivity::Busy };
+        let choice_now = choose(&groups, activity);
         // A window that is not worth a rewrite now may be worth one once its file is idle.
         let needs_idle_file = choice_now.is_none();
-        let as_if_idle = true;
-        let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, as_if_idle))?;
+        let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, FileActivity::Idle))?;
 
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
         // Extents are never empty, so the divisor is not 0.
         let gain_percent = rewritten.gain().saturating_mul(100).checked_div(rewritten.bytes)?;
-        Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !is_idle, needs_idle_file })
+        let is_busy = activity == FileActivity::Busy;
+        Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy, needs_idle_file })
     }
 
     /// For tests: rewrite all readable extents, unless all of them come from rewrites since the file's last change.
@@ -117,8 +117,7 @@ impl RewritePolicy<'_> {
             .into_iter()
             .filter_map(|(index, group)| Some((index, self.with_saved_bytes(index, group)?)))
             .collect();
-        // `false` sorts first.
-        groups.sort_by_key(|(_, group)| (group.saved >= 0, Reverse(group.bytes)));
+        groups.sort_by_key(|(_, group)| Reverse((group.costs_space(), group.bytes)));
         count_joins(&mut groups, extents);
         groups
     }
@@ -142,16 +141,16 @@ impl RewritePolicy<'_> {
 
         // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. Each group gets a
         // share of the difference, in proportion to its bytes. For example, `stored` is 100 KiB, `used` is 60 KiB, and
-        // this group has 30 KiB, so its share is one half:
-        //
-        // * Normally the body is freed, and the group saves (100 - 60) / 2 = 20 KiB. That also holds if a scheduled
-        //   snapshot uses the body, because such a snapshot will be deleted automatically.
-        // * A manual snapshot may keep the body forever. Then `saved` is (0 - 60) / 2 = -30 KiB.
-        let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
-        let is_in_manual_snapshot = manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index));
-        let freed = if is_in_manual_snapshot { 0 } else { stored };
+        // this group has 30 KiB. It saves (100 - 60) / 2 = 20 KiB, or (0 - 60) / 2 = -30 KiB if nothing is freed.
+        let freed = if self.is_in_manual_snapshot(index) { 0 } else { stored };
         let saved = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
         Some(Tally { largest: group.bytes, saved, is_in_snapshot, ..group })
+    }
+
+    /// A manual snapshot may keep a body forever. A scheduled one does not, because it is deleted automatically.
+    fn is_in_manual_snapshot(&self, body: LogIndex) -> bool {
+        let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
+        manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&body))
     }
 }
 

@@ -35,6 +35,21 @@ pub(super) struct Tally {
     pub(super) is_in_snapshot: bool,
 }
 
+/// Whether a file is still being written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileActivity {
+    Busy,
+    /// The file has not been written for a while.
+    Idle,
+}
+
+/// How much of a window a rewrite takes.
+#[derive(Clone, Copy)]
+enum Scope {
+    AllGroups,
+    SomeGroups,
+}
+
 /// Which groups of a window to rewrite.
 pub(super) struct Choice {
     /// So many groups at the start of the list stay in place.
@@ -44,16 +59,16 @@ pub(super) struct Choice {
 }
 
 /// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is. Each group comes with
-/// the log index of its body. `is_idle` says that the file has not been written for a while.
-pub(super) fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
+/// the log index of its body.
+pub(super) fn choose(groups: &[(LogIndex, Tally)], activity: FileActivity) -> Option<Choice> {
     let mut rewritten = Tally::default();
     let mut choice = None;
     // The tail grows from the end of the list, so a later choice is a longer one.
     for (staying, (_, group)) in groups.iter().enumerate().rev() {
         rewritten = rewritten.plus(*group);
-        let is_whole = staying == 0;
-        let is_worthwhile = rewritten.frees_enough(is_idle, is_whole) || rewritten.joins_enough();
-        if rewritten.saved >= 0 && is_worthwhile {
+        let scope = if staying == 0 { Scope::AllGroups } else { Scope::SomeGroups };
+        let is_worthwhile = rewritten.frees_enough(activity, scope) || rewritten.joins_enough();
+        if is_worthwhile && !rewritten.costs_space() {
             choice = Some(Choice { staying, rewritten });
         }
     }
@@ -72,23 +87,23 @@ impl Tally {
         }
     }
 
+    pub(super) fn costs_space(&self) -> bool {
+        self.saved < 0
+    }
+
     /// The disk space that a rewrite saves, plus the worth of its joins.
     pub(super) fn gain(&self) -> i64 {
         self.saved.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
     }
 
-    /// The first rule: whether the gain is worth the copied bytes. `is_whole` says that all groups of the window are
-    /// rewritten.
-    fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
-        // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.
-        let needed = if is_idle && !self.is_in_snapshot {
-            self.bytes / 3
-        } else if is_whole {
-            self.bytes
-        } else {
-            // Only some groups are rewritten. Their bytes will be copied again when the whole window is rewritten, so
-            // this rewrite must gain more.
-            self.bytes.saturating_mul(4)
+    /// The first rule: whether the gain is worth the copied bytes.
+    fn frees_enough(&self, activity: FileActivity, scope: Scope) -> bool {
+        let needed = match (activity, scope) {
+            // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.
+            (FileActivity::Idle, _) if !self.is_in_snapshot => self.bytes / 3,
+            (_, Scope::AllGroups) => self.bytes,
+            // These bytes will be copied again when the whole window is rewritten, so this rewrite must gain more.
+            (_, Scope::SomeGroups) => self.bytes.saturating_mul(4),
         };
         self.gain() >= needed.max(GAIN_BYTES_MIN)
     }
