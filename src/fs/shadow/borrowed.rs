@@ -8,7 +8,7 @@
 //! in the cluster. The shadow knows that the name is free only in two cases:
 //!
 //! * The directory is *complete*: the shadow has all its entries.
-//! * The name is *settled*: the mount has found it free in the cluster, or has changed it itself.
+//! * The mount has found the name free in the cluster, or has changed it itself (`known_names`).
 
 use super::status::{DelegationStatus, Image};
 use crate::state::State;
@@ -18,7 +18,7 @@ use keelfs_base::limits::DELEGATED_INODES_MAX;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The most memory for the extents, settled names and extended attributes of a shadow.
+/// The most memory for the extents, known names and extended attributes of a shadow.
 const BYTES_MAX: usize = 16 << 20;
 /// What one of these items counts towards [`BYTES_MAX`], without the value of an attribute.
 pub(super) const ITEM_BYTES: usize = 128;
@@ -32,7 +32,7 @@ pub struct Shadow {
     pub(super) complete: BTreeSet<Ino>,
     /// Names that need no lookup in the cluster, in directories that are not `complete`. Such a name is free if `state`
     /// has no dentry for it.
-    settled_names: BTreeSet<(Ino, Name)>,
+    known_names: BTreeSet<(Ino, Name)>,
     /// The unused inode numbers that the cluster has reserved for the inodes that this mount creates.
     pub(super) numbers: Range<u64>,
     /// A borrowed inode has a quota, or is below one.
@@ -56,7 +56,7 @@ impl Shadow {
             state,
             session,
             complete: BTreeSet::new(),
-            settled_names: BTreeSet::new(),
+            known_names: BTreeSet::new(),
             numbers: 0..0,
             has_quotas: false,
             is_scoped: false,
@@ -78,12 +78,12 @@ impl Shadow {
             self.numbers = status.numbers;
         }
         for image in status.images {
-            self.add(image);
+            self.add_image(image);
         }
     }
 
     /// Add a granted inode. An inode that the shadow has already stays as it is, because it may have queued changes.
-    fn add(&mut self, Image { ino, inode, names, xattrs, data, locks }: Image) {
+    fn add_image(&mut self, Image { ino, inode, names, xattrs, data, locks }: Image) {
         if self.holds(ino) {
             return;
         }
@@ -140,7 +140,7 @@ impl Shadow {
         // `DELEGATED_INODES_MAX` limits the borrowed inodes together with all directories above them. The shadow cannot
         // count those directories, so a quarter of the limit is left for them.
         let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
-        let items = self.state.extents.len().saturating_add(self.settled_names.len());
+        let items = self.state.extents.len().saturating_add(self.known_names.len());
         let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);
         has_many_inodes || bytes > BYTES_MAX
     }
@@ -159,13 +159,13 @@ impl Shadow {
     /// Record that this name was free at some time after its directory was granted. No other client can have created
     /// the name since then, because only the holder changes a borrowed directory.
     pub fn note_free(&mut self, parent: Ino, name: &Name) {
-        self.settle_name(parent, name);
+        self.mark_name_known(parent, name);
     }
 
     /// From now on, only the shadow's dentries say what is at this name.
-    pub(super) fn settle_name(&mut self, parent: Ino, name: &Name) {
+    pub(super) fn mark_name_known(&mut self, parent: Ino, name: &Name) {
         if !self.complete.contains(&parent) {
-            self.settled_names.insert((parent, name.clone()));
+            self.known_names.insert((parent, name.clone()));
         }
     }
 
@@ -173,6 +173,6 @@ impl Shadow {
     pub(super) fn knows(&self, parent: Ino, name: &Name) -> bool {
         self.complete.contains(&parent)
             || self.state.dentry(parent, name).is_some()
-            || self.settled_names.contains(&(parent, name.clone()))
+            || self.known_names.contains(&(parent, name.clone()))
     }
 }

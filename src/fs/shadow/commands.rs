@@ -32,14 +32,7 @@ pub enum Plan {
 impl Shadow {
     /// Whether the shadow can execute a command, or what it needs first.
     pub fn plan(&self, command: &Command) -> Plan {
-        let Some(queueing) = command.queueing() else { return Plan::Never };
-        // A node checks the scope of a certificate by a file's path. A file without a name has no path, so the node
-        // permits access only if it has seen the client use the file. The node would not see a queued creation.
-        let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
-        // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
-        // execute a command that may need more than that space.
-        let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
-        if node_must_see_it || may_exceed_quota || !self.state.may_be_queued(command) {
+        if !self.may_queue(command) {
             return Plan::Never;
         }
 
@@ -47,12 +40,27 @@ impl Shadow {
         let unknown = names_in(command).filter(|(parent, name)| !self.knows(*parent, name));
         let names: Vec<_> = unknown.map(|(parent, name)| Location { parent, name: name.clone() }).collect();
         let lacks_number = !self.has_numbers() && command.creates();
-        if inodes.is_empty() && names.is_empty() && !lacks_number {
-            let next_new_inode = Ino(self.numbers.start);
-            Plan::Ready { file: self.state.file_with_new_version(command, Some(next_new_inode)) }
-        } else {
-            Plan::Lacks { inodes, names }
+        let has_all_operands = inodes.is_empty() && names.is_empty();
+        if !has_all_operands || lacks_number {
+            return Plan::Lacks { inodes, names };
         }
+        let next_new_inode = Ino(self.numbers.start);
+        Plan::Ready { file: self.state.file_with_new_version(command, Some(next_new_inode)) }
+    }
+
+    /// Whether the command may be queued once the shadow has all that it uses.
+    fn may_queue(&self, command: &Command) -> bool {
+        let Some(queueing) = command.queueing() else { return false };
+        // A node checks the scope of a certificate by a file's path. A file without a name has no path, so the node
+        // permits access only if it has seen the client use the file. The node would not see a queued creation.
+        let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
+        // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
+        // execute a command that may need more than that space.
+        let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
+        if node_must_see_it || may_exceed_quota {
+            return false;
+        }
+        self.state.may_be_queued(command)
     }
 
     /// Execute a command that is [`Plan::Ready`], with the wall time `time` or a later one. Returns the reply, and the
@@ -105,10 +113,9 @@ impl Shadow {
     /// command has created.
     fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
         // The shadow may have only some dentries of a directory, so a missing dentry does not prove that a name is
-        // free. But the command may have removed a name. So its names are *settled*: from now on, only the shadow's
-        // dentries say what is at these names.
+        // free. But the command may have removed a name, which the shadow must then know to be free.
         for (parent, name) in names_in(command) {
-            self.settle_name(parent, name);
+            self.mark_name_known(parent, name);
         }
         if let Some(ino) = made {
             // The number is used up. A new inode has no entries, so the shadow knows all of them.
