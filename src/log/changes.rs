@@ -79,10 +79,7 @@ impl Log {
     /// Remove all entries after `last`, or all if it is `None`. Ordered with the appends.
     pub fn truncate_after(&self, last: Option<EntryId>, done: Done) {
         self.shared.submit(done, |memory| {
-            let first_removed = last.map_or(0, |last| last.index + 1).max(memory.index.first());
-            if first_removed < memory.index.next() {
-                memory.truncate(first_removed);
-            }
+            keep_only_up_to(memory, last);
             Ok(())
         });
     }
@@ -108,7 +105,9 @@ impl Log {
             // `upto` can precede the first entry only after `begin_at`. Such a purge contradicts no entry of the log.
             let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
             if lacks_upto {
-                truncate_uncertain_entries(memory);
+                // An entry that is not durable yet is removed too, even if Raft has reported it as committed.
+                let last_certain = memory.durable_committed();
+                keep_only_up_to(memory, last_certain);
             }
 
             memory.index.purge(upto);
@@ -160,11 +159,9 @@ impl Log {
     }
 }
 
-/// Keep only the entries that are known to be committed, in the sense of [`Log::committed`]: an entry that is not
-/// durable yet does not count, even if Raft has reported it as committed.
-fn truncate_uncertain_entries(memory: &mut Memory) {
-    let first_uncertain = memory.durable_committed().map_or(0, |committed| committed.index + 1);
-    let first_removed = first_uncertain.max(memory.index.first());
+/// Truncate the entries after `last`, or all if it is `None`. Queues no job if there is no such entry.
+fn keep_only_up_to(memory: &mut Memory, last: Option<EntryId>) {
+    let first_removed = last.map_or(0, |last| last.index + 1).max(memory.index.first());
     if first_removed < memory.index.next() {
         memory.truncate(first_removed);
     }

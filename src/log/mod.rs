@@ -78,6 +78,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use memory::queue::Shared;
+use read::Bodies;
 use writer::Writer;
 
 pub use disk::lock::DirectoryLock;
@@ -170,7 +171,7 @@ impl Log {
     /// The entries of `from..to` that the log holds, in order, up to `max_bytes` of commands and bodies, but at least
     /// one. If `bodies` is false, bodies are not read and returned as [`Body::Absent`]. Checksums are verified.
     pub fn entries(&self, from: u64, to: u64, max_bytes: usize, bodies: bool) -> Result<Vec<Entry>, StorageError> {
-        self.shared.entries(from, to, max_bytes, bodies)
+        self.shared.entries(from, to, max_bytes, if bodies { Bodies::Read } else { Bodies::Skip })
     }
 
     /// The id of an entry of the log, or of the purge point.

@@ -32,19 +32,37 @@ enum EntrySource {
 enum BodySource {
     Memory(Bytes),
     Disk(Arc<Segment>, BodyPosition),
-    /// The body is not stored.
-    None,
+}
+
+impl BodySource {
+    fn body_bytes(&self) -> u32 {
+        match self {
+            BodySource::Memory(bytes) => bytes.len() as u32,
+            BodySource::Disk(_, body) => body.position.body_bytes,
+        }
+    }
+}
+
+/// Whether a read of entries includes their bodies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Bodies {
+    Read,
+    /// Each body is returned as [`Body::Absent`], which has only its length.
+    Skip,
 }
 
 impl Shared {
     /// The entries of `from..to` that the log holds. The result is cut where their commands, and their bodies if these
     /// are read, would exceed `bytes_max` bytes. The first entry is returned whatever its size.
-    pub fn entries(&self, from: u64, to: u64, bytes_max: usize, with_bodies: bool) -> Result<Vec<Entry>, StorageError> {
+    pub fn entries(&self, from: u64, to: u64, bytes_max: usize, bodies: Bodies) -> Result<Vec<Entry>, StorageError> {
         loop {
-            let located = self.locate_entries(from, to, bytes_max, with_bodies)?;
+            let located = self.locate_entries(from, to, bytes_max, bodies)?;
             let first_located = located.first().map_or(from, |(id, _)| id.index);
-            let entries: Result<_, _> =
-                located.into_iter().map(|(id, source)| self.read_entry(id, source, with_bodies)).collect();
+            let read = |(id, source)| match bodies {
+                Bodies::Read => self.read_entry(id, source),
+                Bodies::Skip => read_entry_without_body(id, source),
+            };
+            let entries: Result<_, _> = located.into_iter().map(read).collect();
 
             // The read may have failed because its first entries were purged and reclaimed meanwhile. Then the next
             // round begins at the first entry that is left.
@@ -61,7 +79,7 @@ impl Shared {
         from: u64,
         to: u64,
         bytes_max: usize,
-        with_bodies: bool,
+        bodies: Bodies,
     ) -> Result<Vec<(EntryId, EntrySource)>, StorageError> {
         let memory = self.memory.lock();
         let mut located = Vec::new();
@@ -71,7 +89,7 @@ impl Shared {
             let Some(id) = memory.index.id(index) else { break };
 
             bytes += slot.position.command_bytes as usize;
-            if with_bodies {
+            if bodies == Bodies::Read {
                 bytes += slot.position.body_bytes as usize;
             }
             if bytes > bytes_max && !located.is_empty() {
@@ -97,21 +115,15 @@ impl Shared {
         })
     }
 
-    fn read_entry(&self, id: EntryId, source: EntrySource, with_body: bool) -> Result<Entry, StorageError> {
-        match source {
-            EntrySource::Memory { command, body } => {
-                let body = if with_body { Body::Bytes(body) } else { Body::Absent(body.len() as u32) };
-                Ok(Entry { id, command, body })
-            }
-            EntrySource::Disk(segment, position) => {
-                let (command, body) = match segment.read_record(&position, RecordKind::Entry, id, with_body) {
-                    Err(damaged) if with_body => self.read_with_imported_body(&segment, &position, id, damaged)?,
-                    other => other?,
-                };
-                let body = if with_body { Body::Bytes(body) } else { Body::Absent(position.body_bytes) };
-                Ok(Entry { id, command, body })
-            }
-        }
+    fn read_entry(&self, id: EntryId, source: EntrySource) -> Result<Entry, StorageError> {
+        let (command, body) = match source {
+            EntrySource::Memory { command, body } => (command, body),
+            EntrySource::Disk(segment, position) => match segment.read_entry(&position, id) {
+                Ok(intact) => intact,
+                Err(damaged) => self.read_with_imported_body(&segment, &position, id, damaged)?,
+            },
+        };
+        Ok(Entry { id, command, body: Body::Bytes(body) })
     }
 
     /// Return the command of an entry together with its imported body, after the read of the entry's whole record has
@@ -125,9 +137,7 @@ impl Shared {
         id: EntryId,
         damaged: StorageError,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        // `read_record` does not return the head, so a second read fetches the head for its checksums.
-        let with_body = false;
-        let (command, _) = segment.read_record(position, RecordKind::Entry, id, with_body)?;
+        let command = segment.read_entry_command(position, id)?;
         let head = segment.read_head(position, RecordKind::Entry, id.index)?;
         match self.read_import(id.index)? {
             Some(body) if body.len() == position.body_bytes as usize && is_body_intact(&head, &body) => {
@@ -140,10 +150,10 @@ impl Shared {
     /// The whole imported body of this entry; `None` if there is no import.
     fn read_import(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let memory = self.memory.lock();
-        let source = match memory.index.body(index) {
-            Some(body) if body.kind == RecordKind::Import => self.source_of(&memory, index, body)?,
-            _ => BodySource::None,
+        let Some(import) = memory.index.body(index).filter(|body| body.kind == RecordKind::Import) else {
+            return Ok(None);
         };
+        let source = self.source_of(&memory, index, import)?;
         drop(memory);
 
         match source {
@@ -151,7 +161,6 @@ impl Shared {
             BodySource::Disk(segment, body) => {
                 segment.read_body(&body.position, body.kind, index, 0, body.position.body_bytes).map(Some)
             }
-            BodySource::None => Ok(None),
         }
     }
 
@@ -171,25 +180,27 @@ impl Shared {
     /// Read `length` bytes at `offset` of the body of entry `index`.
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
         let source = self.locate_body(index)?;
-        let body_bytes = match &source {
-            BodySource::Memory(bytes) => bytes.len() as u32,
-            BodySource::Disk(_, body) => body.position.body_bytes,
-            BodySource::None => return Err(StorageError::NoBody { index }),
-        };
+        let body_bytes = source.body_bytes();
         let Some(to) = offset.checked_add(length).filter(|to| *to <= body_bytes) else {
             let why = format!("bytes {offset}+{length} of the body of entry {index}, which has {body_bytes}");
             return Err(self.invalid_call(why));
         };
 
-        match source {
-            BodySource::Disk(segment, body) => match segment.read_body(&body.position, body.kind, index, offset, to) {
-                Err(damaged @ StorageError::Damaged { .. }) => {
-                    self.read_damaged_body(index, &segment, body, damaged, offset, to)
-                }
-                other => other,
-            },
-            BodySource::Memory(bytes) => Ok(bytes.slice(offset as usize..to as usize)),
-            BodySource::None => Err(StorageError::NoBody { index }),
+        let (segment, body) = match source {
+            BodySource::Memory(bytes) => return Ok(bytes.slice(offset as usize..to as usize)),
+            BodySource::Disk(segment, body) => (segment, body),
+        };
+        let damaged = match segment.read_body(&body.position, body.kind, index, offset, to) {
+            Err(damaged @ StorageError::Damaged { .. }) => damaged,
+            other => return other,
+        };
+
+        if let Some(import) = self.read_replacement(index, &segment, body)? {
+            Ok(import.slice(offset as usize..to as usize))
+        } else if self.is_reclaimed(index, &segment, body) {
+            Err(StorageError::NoBody { index })
+        } else {
+            Err(damaged)
         }
     }
 
@@ -210,51 +221,52 @@ impl Shared {
             }
             _ => memory.index.body(index),
         };
-        match body {
-            Some(body) => self.source_of(&memory, index, body),
-            None => Ok(BodySource::None),
-        }
+        let Some(body) = body else { return Err(StorageError::NoBody { index }) };
+        self.source_of(&memory, index, body)
     }
 
     /// Where to read this body: from memory if it is cached or waits to be written, and otherwise from its segment.
     fn source_of(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
-        if body.kind == RecordKind::Entry
-            && let Some(cached) = memory.cache.get(index)
-        {
-            return Ok(BodySource::Memory(cached.body.clone()));
+        let in_memory = match body.kind {
+            RecordKind::Entry => memory.cache.get(index).map(|cached| &cached.body),
+            RecordKind::Import => memory.imports.get(&index).map(|queued| &queued.body),
+            _ => None,
+        };
+        match in_memory {
+            Some(bytes) => Ok(BodySource::Memory(bytes.clone())),
+            None => Ok(BodySource::Disk(self.segment_at(memory, &body.position, index)?, body)),
         }
-        if body.kind == RecordKind::Import
-            && let Some(queued) = memory.imports.get(&index)
-        {
-            return Ok(BodySource::Memory(queued.body.clone()));
-        }
-        Ok(BodySource::Disk(self.segment_at(memory, &body.position, index)?, body))
     }
 
-    /// Handle a body whose read has failed with the error `damaged`. Returns bytes `from..to` of an imported copy if
-    /// there is one, `NoBody` if the body was reclaimed, and otherwise `damaged`.
-    fn read_damaged_body(
+    /// The import that replaces this damaged body, if there is one. Only the body in an entry's record can have one.
+    fn read_replacement(
         &self,
         index: u64,
         segment: &Segment,
-        body: BodyPosition,
-        damaged: StorageError,
-        from: u32,
-        to: u32,
-    ) -> Result<Bytes, StorageError> {
-        if body.kind == RecordKind::Entry
-            && let Some(import) = self.read_import(index)?
-            && can_replace(segment, &body.position, index, &import)
-        {
-            return Ok(import.slice(from as usize..to as usize));
+        damaged: BodyPosition,
+    ) -> Result<Option<Bytes>, StorageError> {
+        if damaged.kind != RecordKind::Entry {
+            return Ok(None);
         }
-
-        // A reclaim removes the body from the `Index` in memory, and punches a hole in its place, but leaves the header
-        // of its record. A restart rebuilds the `Index` from the records, and so may list the body again. Then only the
-        // hole shows the reclaim.
-        let is_reclaimed = !self.has_body(index) || segment.is_hole(&body.position);
-        Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
+        Ok(self.read_import(index)?.filter(|import| can_replace(segment, &damaged.position, index, import)))
     }
+
+    /// Whether a body that has failed its checksums was reclaimed.
+    ///
+    /// A reclaim removes the body from the `Index` in memory, and punches a hole in its place, but leaves the header of
+    /// its record. A restart rebuilds the `Index` from the records, and so may list the body again. Then only the hole
+    /// shows the reclaim.
+    fn is_reclaimed(&self, index: u64, segment: &Segment, body: BodyPosition) -> bool {
+        !self.has_body(index) || segment.is_hole(&body.position)
+    }
+}
+
+fn read_entry_without_body(id: EntryId, source: EntrySource) -> Result<Entry, StorageError> {
+    let (command, body_bytes) = match source {
+        EntrySource::Memory { command, body } => (command, body.len() as u32),
+        EntrySource::Disk(segment, position) => (segment.read_entry_command(&position, id)?, position.body_bytes),
+    };
+    Ok(Entry { id, command, body: Body::Absent(body_bytes) })
 }
 
 /// Whether an imported body can replace the damaged body of the entry at `position`.

@@ -57,6 +57,14 @@ pub enum ReserveStep {
     DeleteSpare,
 }
 
+/// The result of [`Shared::claim_segment_space`].
+pub struct SegmentSpace<'a> {
+    /// The spare from which to make the segment. Without one, the segment must take free bytes of the disk.
+    pub spare: Option<String>,
+    /// Keeps a new spare from taking those free bytes first. Drop it when the segment is allocated.
+    pub allocation_guard: Option<MutexGuard<'a, ()>>,
+}
+
 /// Unused space, by where it is.
 struct UnusedSpace {
     /// Free bytes of the disk.
@@ -73,13 +81,13 @@ struct SpareCount {
     /// The number of spares, including those that the writer is turning into segments.
     spares: u64,
     /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
-    free_before_spare: Option<u64>,
+    free_before_allocation: Option<u64>,
 }
 
 impl SpareCount {
     fn of(memory: &Memory) -> SpareCount {
-        let spares = memory.spares.len() as u64 + memory.segments_in_progress;
-        SpareCount { spares, free_before_spare: memory.free_before_spare }
+        let spares = memory.spares.len() as u64 + memory.claimed_spares;
+        SpareCount { spares, free_before_allocation: memory.free_before_allocation }
     }
 }
 
@@ -129,7 +137,7 @@ pub fn spare_name(sequence: u32) -> String {
 
 /// Delete one spare during recovery, when the log has no list of its spares yet. Never deletes the last spare. Returns
 /// whether a spare was deleted.
-pub fn delete_spare_of(disk: &dyn Disk) -> bool {
+pub fn delete_spare_in_recovery(disk: &dyn Disk) -> bool {
     let names = disk.list().unwrap_or_default();
     let spares: Vec<_> = names.iter().filter(|name| is_spare(name)).collect();
     if spares.len() <= 1 {
@@ -191,8 +199,8 @@ impl Shared {
             // But the allocation has already taken an unknown amount from the disk, at most one segment. For example,
             // 100 MiB were free before the allocation, and 70 MiB are now. Adding a segment of 64 MiB gives too much,
             // so the result is limited to the earlier 100 MiB.
-            if let Some(free_before_spare) = after.free_before_spare {
-                disk_bytes = free_before_spare.min(disk_bytes + self.options.segment_bytes);
+            if let Some(free_before_allocation) = after.free_before_allocation {
+                disk_bytes = free_before_allocation.min(disk_bytes + self.options.segment_bytes);
             }
             return UnusedSpace { disk_bytes, spares: after.spares, active_bytes: memory.active_free_bytes };
         }
@@ -226,8 +234,9 @@ impl Shared {
                 ReserveStep::CreateSlack => self.create_slack(),
                 ReserveStep::CreateSpare => self.add_spare(|| self.create_spare().map(Some)),
                 ReserveStep::DeleteSpare => {
+                    // A failure is logged, and does not end the work.
                     self.delete_spare();
-                    continue;
+                    Ok(())
                 }
             };
             match done {
@@ -270,24 +279,21 @@ impl Shared {
         created.map_err(|e| self.disk.io_error("allocate", SLACK, e))
     }
 
-    /// Take a spare for the next segment, and return its name.
-    ///
-    /// If there is none, another thread may be creating one. So this waits for the allocation lock, and looks again. It
-    /// then also returns the guard of that lock. A caller that still has no spare must allocate its segment from the
-    /// free bytes of the disk, and the guard keeps a new spare from taking these bytes first.
-    pub fn take_spare(&self) -> (Option<String>, Option<MutexGuard<'_, ()>>) {
-        if let Some(spare) = self.pop_spare() {
-            return (Some(spare), None);
+    /// Claim the space for the next segment: a spare, or else the right to allocate free bytes of the disk.
+    pub fn claim_segment_space(&self) -> SegmentSpace<'_> {
+        if let Some(spare) = self.claim_spare() {
+            return SegmentSpace { spare: Some(spare), allocation_guard: None };
         }
+        // Another thread may be creating a spare. Wait for it, and look again.
         let guard = self.allocation_lock.lock();
-        (self.pop_spare(), Some(guard))
+        SegmentSpace { spare: self.claim_spare(), allocation_guard: Some(guard) }
     }
 
     /// Remove a spare from the list. It still counts as unused space until the writer has made it a segment.
-    fn pop_spare(&self) -> Option<String> {
+    fn claim_spare(&self) -> Option<String> {
         let mut memory = self.memory.lock();
         let spare = memory.spares.pop()?;
-        memory.segments_in_progress += 1;
+        memory.claimed_spares += 1;
         Some(spare)
     }
 
@@ -310,12 +316,12 @@ impl Shared {
         let _one_at_a_time = self.allocation_lock.lock();
         // `unused_space` needs this value while `make` runs.
         let free_bytes = self.disk.free_bytes().ok();
-        self.memory.lock().free_before_spare = free_bytes;
+        self.memory.lock().free_before_allocation = free_bytes;
 
         let made = make();
 
         let mut memory = self.memory.lock();
-        memory.free_before_spare = None;
+        memory.free_before_allocation = None;
         if let Some(name) = made? {
             memory.spares.push(name);
         }

@@ -56,6 +56,17 @@ pub enum Compaction {
     Thorough = 3,
 }
 
+/// Why a call of [`Log::compact`] has ended.
+#[derive(PartialEq, Eq)]
+pub(super) enum Stopped {
+    /// Nothing more is worth compacting.
+    Finished,
+    /// The disk has no space for the next segment's live bodies.
+    OutOfSpace,
+    /// With the next segment, the call would write more than [`ROUND_BYTES_MAX`]. A further call can continue.
+    AtLimit,
+}
+
 /// A live body that is to be rewritten.
 struct BodyToMove {
     index: u64,
@@ -71,16 +82,15 @@ struct Candidate {
 }
 
 impl Log {
-    /// Compact some of these segments. Returns true if the limit of one call has stopped the work, and false if nothing
-    /// more is worth compacting, or the disk has no space for it.
-    pub(super) fn compact(&self, unused: UnusedSegments, compaction: Compaction) -> Result<bool, StorageError> {
+    /// Compact some of these segments.
+    pub(super) fn compact(&self, unused: UnusedSegments, compaction: Compaction) -> Result<Stopped, StorageError> {
         let mut written = 0;
         for Candidate { segment, live_bytes } in self.shared.worth_compacting(unused, compaction) {
             if written > 0 && written + live_bytes > ROUND_BYTES_MAX {
-                return Ok(true);
+                return Ok(Stopped::AtLimit);
             }
             if !self.shared.has_space_for(live_bytes) {
-                return Ok(false);
+                return Ok(Stopped::OutOfSpace);
             }
 
             match self.move_live_bodies(&segment, &mut written) {
@@ -98,7 +108,7 @@ impl Log {
                 self.shared.remove_segments(unused)?;
             }
         }
-        Ok(false)
+        Ok(Stopped::Finished)
     }
 
     /// Rewrite all live bodies of a segment; they are durable on return. The bytes of each finished chunk are added to
@@ -107,19 +117,12 @@ impl Log {
         // Each row of the segment's table of contents describes one record.
         let mut rows = readable_rows(segment)?.into_iter().peekable();
         while rows.peek().is_some() {
-            let mut chunk = Vec::new();
-            let mut chunk_bytes = 0;
-            while chunk_bytes < CHUNK_BYTES {
-                let Some(row) = rows.next() else { break };
-                if let Some(body) = self.shared.read_if_live(segment, &row)? {
-                    chunk_bytes += body.content.len();
-                    chunk.push(body);
-                }
-            }
+            let chunk = self.shared.read_live_chunk(segment, &mut rows)?;
             if chunk.is_empty() {
                 continue;
             }
 
+            let chunk_bytes: usize = chunk.iter().map(|body| body.content.len()).sum();
             self.submit_and_wait(|memory| queue_moves(memory, chunk))?;
             *written += chunk_bytes as u64;
         }
@@ -158,6 +161,24 @@ impl Shared {
         avoids_last_resort || fits_well_in_active_segment || takes_little_of_last_resort
     }
 
+    /// Read the live bodies of the next rows, until these bodies have [`CHUNK_BYTES`] or the rows end.
+    fn read_live_chunk(
+        &self,
+        segment: &Segment,
+        rows: &mut impl Iterator<Item = SealRow>,
+    ) -> Result<Vec<BodyToMove>, StorageError> {
+        let mut chunk = Vec::new();
+        let mut chunk_bytes = 0;
+        while chunk_bytes < CHUNK_BYTES {
+            let Some(row) = rows.next() else { break };
+            if let Some(body) = self.read_if_live(segment, &row)? {
+                chunk_bytes += body.content.len();
+                chunk.push(body);
+            }
+        }
+        Ok(chunk)
+    }
+
     /// Read and verify the body of this record. `None` unless the body is live, which it is as long as the log's index
     /// points to this record.
     fn read_if_live(&self, segment: &Segment, row: &SealRow) -> Result<Option<BodyToMove>, StorageError> {
@@ -181,7 +202,11 @@ impl Shared {
     fn worth_compacting(&self, unused: UnusedSegments, compaction: Compaction) -> Vec<Candidate> {
         let mut candidates = self.candidates(unused);
         let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
-        candidates.retain(|candidate| candidate.is_worth_compacting(compaction, is_nearly_full));
+        candidates.retain(|candidate| {
+            let dead_bytes = candidate.dead_bytes();
+            dead_bytes >= candidate.gain_min(compaction)
+                || (is_nearly_full && dead_bytes >= candidate.gain_min_when_nearly_full())
+        });
         candidates.sort_by_key(|candidate| (candidate.live_bytes, candidate.segment.header.sequence));
         candidates
     }
@@ -208,14 +233,20 @@ impl Shared {
 }
 
 impl Candidate {
-    fn is_worth_compacting(&self, compaction: Compaction, is_nearly_full: bool) -> bool {
-        let segment_bytes = self.segment.header.bytes;
-        let allocated_bytes = self.segment.file.allocated().unwrap_or(segment_bytes);
-        let dead_bytes = allocated_bytes.saturating_sub(self.live_bytes);
+    /// The bytes that compaction would gain.
+    fn dead_bytes(&self) -> u64 {
+        let allocated_bytes = self.segment.file.allocated().unwrap_or(self.segment.header.bytes);
+        allocated_bytes.saturating_sub(self.live_bytes)
+    }
 
+    /// The least gain that is worth rewriting the live bytes.
+    fn gain_min(&self, compaction: Compaction) -> u64 {
         let written_per_freed_byte_max = compaction as u64;
-        let gain_min = (self.live_bytes / written_per_freed_byte_max).max(segment_bytes / GAIN_DIVISOR);
-        let gain_min_when_nearly_full = GAIN_BYTES_WHEN_NEARLY_FULL.max(segment_bytes / GAIN_DIVISOR_WHEN_NEARLY_FULL);
-        dead_bytes >= gain_min || (is_nearly_full && dead_bytes >= gain_min_when_nearly_full)
+        (self.live_bytes / written_per_freed_byte_max).max(self.segment.header.bytes / GAIN_DIVISOR)
+    }
+
+    /// On a nearly full disk, this gain suffices too, however much is live.
+    fn gain_min_when_nearly_full(&self) -> u64 {
+        GAIN_BYTES_WHEN_NEARLY_FULL.max(self.segment.header.bytes / GAIN_DIVISOR_WHEN_NEARLY_FULL)
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::Log;
 use crate::error::StorageError;
-use crate::segment::{Segment, segment_name};
+use crate::segment::{Loss, Segment, segment_name};
 use crate::snapshots::file::is_snapshot;
 
 impl Log {
@@ -29,7 +29,7 @@ impl Log {
             // loss.
             let is_in_use = self.shared.memory.lock().segments.contains_key(&segment.header.sequence);
             if is_in_use {
-                return Ok(Some(format!("{} {loss}", segment.path)));
+                return Ok(Some(format!("{} {}", segment.path, loss.description())));
             }
         }
 
@@ -41,15 +41,15 @@ impl Log {
         Ok(None)
     }
 
-    /// What has happened to the file of this segment, such as "was deleted". `None`: nothing.
-    fn loss_of(&self, segment: &Segment) -> Result<Option<&'static str>, StorageError> {
+    /// Check whether the file of this segment is lost.
+    fn loss_of(&self, segment: &Segment) -> Result<Option<Loss>, StorageError> {
         let sequence = segment.header.sequence;
         let is_active = {
             let memory = self.shared.memory.lock();
             // Sealing writes at the end of the file, which restores the length of a truncated file. So the writer
             // checks each file before that write, and records any loss in `lost_before_seal`.
             if let Some(loss) = memory.lost_before_seal.get(&sequence) {
-                return Ok(Some(loss));
+                return Ok(Some(*loss));
             }
             // All older segments are sealed.
             sequence >= memory.active

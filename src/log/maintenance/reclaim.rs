@@ -23,7 +23,7 @@
 //!
 //! No record says where holes are. If a large body fails its checksums and reads as zeros, it counts as reclaimed.
 
-use super::compact::Compaction;
+use super::compact::{Compaction, Stopped};
 use super::remove::UnusedSegments;
 use crate::Log;
 use crate::error::StorageError;
@@ -64,22 +64,21 @@ impl Log {
     pub fn reclaim_with(&self, is_live: &dyn Fn(u64) -> bool, compaction: Compaction) -> Result<bool, StorageError> {
         let _one_at_a_time = self.runner.reclaim_lock.lock();
         let mut cutoff = None;
-        self.submit_and_wait(|memory| cutoff = Some(Cutoff::take(memory)))?;
+        self.submit_and_wait(|memory| cutoff = Some(Cutoff::claim(memory)))?;
         // After a success, the closure has always run.
         let Some(cutoff) = cutoff else { return Ok(false) };
 
-        // `reclaim` consumes the cutoff, but compaction needs the same unused segments afterwards.
         let unused = cutoff.unused;
-        match self.shared.reclaim(cutoff, is_live) {
+        match self.shared.free_dead_space(cutoff, is_live) {
             // Punching a hole can fail on a full disk. Continue, because compaction may still free space.
             Err(error) if error.is_full() => tracing::warn!("cannot free all space: {error}"),
             done => done?,
         }
 
-        let has_more_to_compact = self.compact(unused, compaction)?;
-        // The reclaim above has removed the segments without live bodies. Compaction has now emptied further ones.
+        let stopped = self.compact(unused, compaction)?;
+        // Remove the segments that compaction has emptied.
         self.shared.remove_segments(unused)?;
-        Ok(has_more_to_compact)
+        Ok(stopped == Stopped::AtLimit)
     }
 
     /// Whether this body is missing. After a restart, the index lists reclaimed bodies again, so [`Log::has_body`] is
@@ -129,7 +128,7 @@ impl Log {
 
 impl Cutoff {
     /// Note what may be freed, and take over the list of dead bodies. The caller must then wait for the queued records.
-    fn take(memory: &mut Memory) -> Cutoff {
+    fn claim(memory: &mut Memory) -> Cutoff {
         Cutoff {
             purged_next: memory.index.purged.map_or(0, |purged| purged.index + 1),
             unused: UnusedSegments::of(memory),
@@ -141,8 +140,8 @@ impl Cutoff {
 
 impl Shared {
     /// Remove segments and punch holes. Everything that was queued at the time of `cutoff` must be durable.
-    fn reclaim(&self, cutoff: Cutoff, is_live: &dyn Fn(u64) -> bool) -> Result<(), StorageError> {
-        let newly_dead = self.take_dead_bodies(&cutoff, is_live);
+    fn free_dead_space(&self, cutoff: Cutoff, is_live: &dyn Fn(u64) -> bool) -> Result<(), StorageError> {
+        let newly_dead = self.unindex_dead_bodies(&cutoff, is_live);
         let mut dead = cutoff.dead;
         dead.extend(newly_dead);
 
@@ -157,7 +156,7 @@ impl Shared {
     /// Dead bodies usually go to the list `index.dead`, but this reclaim cannot take that list a second time. Since the
     /// cutoff, other threads may have added bodies whose truncation or replacement is not durable yet, and those must
     /// wait for the next reclaim.
-    fn take_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
+    fn unindex_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
         let mut positions = Vec::new();
         let mut from = 0;
         loop {
@@ -189,21 +188,22 @@ impl Shared {
         for position in dead {
             if position.segment >= active || result.is_err() {
                 postponed.push(position);
-                continue;
-            }
-            // The whole segment may have been removed.
-            let Some(segment) = self.memory.lock().segments.get(&position.segment).cloned() else { continue };
-            if position.body_bytes < LARGE_BODY_BYTES {
-                continue;
-            }
-
-            let punch = || segment.file.punch_hole(position.body_at(), position.body_bytes as u64);
-            if let Err(error) = with_slack(&*self.disk, punch) {
+            } else if let Err(error) = self.punch_hole(position) {
                 postponed.push(position);
-                result = Err(segment.io("punch a hole into", error));
+                result = Err(error);
             }
         }
         self.memory.lock().index.dead.extend(postponed);
         result
+    }
+
+    /// Free the blocks of a dead body, unless it is small, or its whole segment was removed.
+    fn punch_hole(&self, position: Position) -> Result<(), StorageError> {
+        let Some(segment) = self.memory.lock().segments.get(&position.segment).cloned() else { return Ok(()) };
+        if position.body_bytes < LARGE_BODY_BYTES {
+            return Ok(());
+        }
+        let punch = || segment.file.punch_hole(position.body_at(), position.body_bytes as u64);
+        with_slack(&*self.disk, punch).map_err(|error| segment.io("punch a hole into", error))
     }
 }

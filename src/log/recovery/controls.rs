@@ -25,16 +25,22 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
             // middle of the log, and `recorded.last` stays. But if the damaged record ended the log, the scan may have
             // missed it. Then the copy has a higher index than `recorded.last`, and becomes the last entry.
             RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
-            // The other kinds store their data in the place where an entry has its command.
-            kind => {
+            // The other kinds store their data in the place where an entry has its command. A Mark record only says how
+            // far the log is committed. A damaged one can be skipped, because the previous one is still true.
+            RecordKind::Mark => {
+                if let Some(intact_data) = read_command(segment, record)?
+                    && let Ok(committed) = decode_id(&intact_data)
+                {
+                    recorded.committed = committed;
+                }
+            }
+            // No peer can supply a copy of these *control records*, so damage to one is an error.
+            kind @ (RecordKind::State | RecordKind::Vote | RecordKind::Truncate | RecordKind::Purge) => {
                 let applied = match read_command(segment, record)? {
-                    Some(intact_data) => apply(&mut recorded, kind, intact_data),
+                    Some(intact_data) => apply_control(&mut recorded, kind, intact_data),
                     None => Err(Undecodable),
                 };
-                // A Mark record only says how far the log is committed. A damaged one can be skipped, because the
-                // previous one is still true. The remaining kinds are *control records*, such as a vote. No peer can
-                // supply a copy of those, so damage to one is an error.
-                if applied.is_err() && kind != RecordKind::Mark {
+                if applied.is_err() {
                     let at = record.position.command_at();
                     return Err(segment.damaged(at, None, "checksum mismatch in a control record"));
                 }
@@ -44,21 +50,25 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
     Ok(recorded)
 }
 
-/// Update the state with the data of a record of this kind.
-fn apply(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Result<(), Undecodable> {
+/// Update the state with the data of a control record of this kind.
+fn apply_control(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Result<(), Undecodable> {
     match kind {
         RecordKind::State => *recorded = RecordedState::decode(&bytes)?,
         RecordKind::Vote => recorded.vote = Some(Bytes::from(bytes)),
-        RecordKind::Mark => recorded.committed = decode_id(&bytes)?,
         RecordKind::Truncate => recorded.last = decode_id(&bytes)?,
         RecordKind::Purge => {
             recorded.purged = decode_id(&bytes)?;
             // If the purge leaves no entry, the log continues after the purged one.
             recorded.last = later(recorded.last, recorded.purged);
         }
-        RecordKind::Entry | RecordKind::Import | RecordKind::Seal | RecordKind::Repair => {}
+        RecordKind::Entry | RecordKind::Import | RecordKind::Seal | RecordKind::Repair | RecordKind::Mark => {}
     }
     Ok(())
+}
+
+/// The log index that follows this entry, or the first index of a log if there is no entry.
+pub fn index_after(id: Option<EntryId>) -> u64 {
+    id.map_or(0, |id| id.index + 1)
 }
 
 /// The id with the higher index; `other` if they are equal. `None` is lower than any id.

@@ -14,9 +14,9 @@ use std::io::IoSlice;
 use super::super::disk::Disk;
 use super::super::error::{StorageError, is_full};
 use super::super::segment::{PIECE_BYTES, Segment};
-use super::super::space::{delete_spare_of, retry_when_full};
+use super::super::space::{delete_spare_in_recovery, retry_when_full};
 use crate::segment::format::HEADER_BYTES;
-use crate::segment::scan::Scan;
+use crate::segment::scan::{Ending, Scan};
 
 /// Number of bytes per write.
 const WRITE_BYTES: u64 = 1 << 20;
@@ -40,7 +40,7 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     write_zeros(segment, at, end)?;
     scan.records.retain(|record| record.position.end() <= at);
     scan.end = at;
-    scan.sealed = false;
+    scan.ending = Ending::Blank;
     tracing::warn!(file = segment.path, offset = at, bytes = end - at, copy = name, "cut a torn write off the log");
     Ok(())
 }
@@ -55,7 +55,7 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
 /// 3. The next scan stops at the Seal record, so entry 43 is not cut off, and could appear behind a new entry 42.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;
-    scan.sealed = false;
+    scan.ending = Ending::Blank;
     Ok(())
 }
 
@@ -104,7 +104,7 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
 /// are deleted to make room. If that is not enough, no copy is kept: the bytes were never acknowledged, and the node
 /// must still start.
 fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
-    let copied = retry_when_full(&|| delete_spare_of(disk), || write_copy(disk, name, bytes));
+    let copied = retry_when_full(&|| delete_spare_in_recovery(disk), || write_copy(disk, name, bytes));
     match copied {
         Err(error) if is_full(&error) => {
             tracing::warn!(file = disk.path_of(name), "the disk is full; no copy of the torn write is kept");

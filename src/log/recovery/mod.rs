@@ -51,7 +51,7 @@ use super::memory::index::Index;
 use super::memory::queue::{Job, Memory};
 use super::options::Options;
 use super::segment::format::{RecordedState, SealRow};
-use super::segment::scan::scan;
+use super::segment::scan::{Ending, scan};
 use super::segment::seal::{read_seal, read_trailer, rows_of};
 use super::segment::{Segment, segment_name, segment_sequence};
 use super::snapshots::file::is_snapshot;
@@ -162,7 +162,8 @@ fn reopen(
     // Each entry that is still missing must come from another node, or be covered by a Raft snapshot. In the latter
     // case the log is purged up to that snapshot: its last entry becomes the new *purge point*.
     fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
-    let (index, new_purge_point) = replay.into_index(disk, &mut tail.recorded)?;
+    let new_purge_point = replay.purge_missing(disk, &mut tail.recorded)?;
+    let index = replay.into_index(&tail.recorded);
 
     // The fetched entries and the new purge point exist only in memory so far. Queue them for the writer.
     let mut memory = Memory::new(index, segments, last, options);
@@ -206,12 +207,12 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
     // before it are both damaged, the scan ends early, and a row would be lost unnoticed. So the scan must have reached
     // the Seal record: either that record's header is intact, or the *trailer* at the end of the file, which stores the
     // offset of the Seal record, names the offset where the scan has ended.
-    let has_reached_seal = scan.sealed || read_trailer(segment)? == Some(scan.end);
+    let has_reached_seal = scan.ending == Ending::Seal || read_trailer(segment)? == Some(scan.end);
     if !has_reached_seal {
         return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));
     }
     // A *gap* is a range whose record headers are damaged. All of a sealed segment was durable, so no gap is a torn
     // write, and all gaps are checked as corruption.
-    replay.check_gaps(segment, &scan, scan.gaps.len())?;
+    replay.check_corrupt_gaps(segment, &scan, &scan.gaps)?;
     Ok(rows_of(&scan))
 }

@@ -17,10 +17,10 @@ use super::super::disk::Disk;
 use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
 use super::super::segment::Segment;
-use super::controls::later;
+use super::controls::{index_after, later};
 use crate::memory::index::{BodyPosition, Index};
-use crate::segment::format::{Position, RecordKind, RecordedState, SealRow};
-use crate::segment::scan::{Scan, gap_damage};
+use crate::segment::format::{KEEPS_NOTHING, Position, RecordKind, RecordedState, SealRow};
+use crate::segment::scan::{Gap, Scan, gap_damage};
 use crate::snapshots::file::newest_snapshot;
 
 /// Fetches committed entries of a range, with their bodies, from other nodes. May return fewer entries, or none.
@@ -42,7 +42,7 @@ pub struct Replay {
     /// The records that later records have truncated or replaced. The space of their bodies is freed after the start.
     dead: Vec<Position>,
     /// The first damaged range that was found. It is the error to report if entries stay missing.
-    damage: Option<StorageError>,
+    first_damage: Option<StorageError>,
 }
 
 /// The usable part of a damaged log.
@@ -55,22 +55,21 @@ pub struct SalvagedIndex {
 }
 
 impl Replay {
-    /// Check the *gaps* of a segment, the ranges whose record headers are damaged. Only the first `count` gaps were
-    /// durable, and are checked. Later ones belong to a write that a crash has interrupted, which the caller cuts off.
+    /// Check these *gaps* of a segment: ranges that were durable, and whose record headers are damaged.
     ///
     /// Lost entries may still be replaced, so such damage is only remembered. But nothing can replace a *control
     /// record*, such as a vote or a truncation, so its loss is an error. Each header counts the control records so far,
     /// and a gap held none if that number is the same on both sides of the gap.
-    pub fn check_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
-        for gap in &scan.gaps[..count] {
+    pub fn check_corrupt_gaps(&mut self, segment: &Segment, scan: &Scan, gaps: &[Gap]) -> Result<(), StorageError> {
+        for gap in gaps {
             let record_before = scan.records[..gap.records_before].last();
             let controls_before_gap = record_before.map_or(0, |record| record.header.controls);
-            let controls_after_gap = gap.controls_before_next;
+            let held_control_record = controls_before_gap != gap.controls_before_next;
             let error = gap_damage(segment, scan, gap);
-            if controls_before_gap != controls_after_gap {
+            if held_control_record {
                 return Err(error);
             }
-            self.damage.get_or_insert(error);
+            self.first_damage.get_or_insert(error);
         }
         Ok(())
     }
@@ -90,9 +89,9 @@ impl Replay {
                         self.dead.push(replaced);
                     }
                 }
-                // A truncation has the id of the last entry that it keeps. If it keeps none, the index in that id is
-                // `u64::MAX`, so the addition wraps to 0, and all entries are removed.
-                RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
+                // A truncation has the id of the last entry that it keeps.
+                RecordKind::Truncate if row.id.index == KEEPS_NOTHING => self.truncate(0),
+                RecordKind::Truncate => self.truncate(row.id.index + 1),
                 // Records of the other kinds have no rows.
                 _ => {}
             }
@@ -132,7 +131,7 @@ impl Replay {
         let mut missing = self.missing(recorded);
         // Finding the newest valid snapshot reads its whole file, so that is done only if needed.
         if !missing.is_empty() {
-            let first_uncovered = newest_snapshot(disk)?.map_or(0, |last| last.index + 1);
+            let first_uncovered = index_after(newest_snapshot(disk)?);
             missing.retain(|range| range.end > first_uncovered);
         }
 
@@ -140,11 +139,20 @@ impl Replay {
         for range in missing {
             // Fetch the neighbours on both sides too, to compare them with this log.
             let fetched = fetch(range.start.saturating_sub(1)..range.end + 1);
-            let matching = self.matching(&range, fetched);
-            for entry in &matching {
-                self.add_fetched(entry);
+            if self.contradicts(&fetched) {
+                tracing::error!(
+                    index = range.start,
+                    "cannot repair the log: another node has different entries beside the damage"
+                );
+                continue;
             }
-            added.extend(matching);
+
+            // An entry whose body was not sent cannot be written here, and stays missing.
+            let has_body = |entry: &Entry| matches!(entry.body, Body::Bytes(_));
+            for entry in fetched.into_iter().filter(|entry| range.contains(&entry.id.index) && has_body(entry)) {
+                self.add_fetched(&entry);
+                added.push(entry);
+            }
         }
         Ok(added)
     }
@@ -155,27 +163,22 @@ impl Replay {
         self.entries.insert(entry.id.index, LocatedEntry { id: entry.id, position: Position::unwritten(entry) });
     }
 
-    /// The fetched entries in this range. Empty if a fetched entry beside the range differs from the entry in this log,
-    /// because then the two logs may differ in the range too.
-    fn matching(&self, range: &Range<u64>, fetched: Vec<Entry>) -> Vec<Entry> {
-        let differs = |entry: &Entry| self.entries.get(&entry.id.index).is_some_and(|known| known.id != entry.id);
-        if fetched.iter().any(differs) {
-            tracing::error!(
-                index = range.start,
-                "cannot repair the log: another node has different entries beside the damage"
-            );
-            return Vec::new();
-        }
-        // An entry whose body was not sent cannot be written here, and stays missing.
-        let has_body = |entry: &Entry| matches!(entry.body, Body::Bytes(_));
-        fetched.into_iter().filter(|entry| range.contains(&entry.id.index) && has_body(entry)).collect()
+    /// Whether one of these entries differs from the entry in this log. The two logs may then also differ where this
+    /// log's entries are missing.
+    fn contradicts(&self, fetched: &[Entry]) -> bool {
+        fetched.iter().any(|entry| self.has_other_entry_than(entry.id))
+    }
+
+    /// Whether this log has an entry at the same index, but with another id.
+    fn has_other_entry_than(&self, id: EntryId) -> bool {
+        self.entries.get(&id.index).is_some_and(|known| known.id != id)
     }
 
     /// The ranges of missing entries between the purge point and the last entry, in order.
     fn missing(&self, recorded: &RecordedState) -> Vec<Range<u64>> {
-        let mut expected = recorded.purged.map_or(0, |purged| purged.index + 1);
+        let mut expected = index_after(recorded.purged);
         // `max` keeps the range `expected..next` from being reversed, on which `BTreeMap::range` would panic.
-        let next = recorded.last.map_or(0, |last| last.index + 1).max(expected);
+        let next = index_after(recorded.last).max(expected);
         let mut missing = Vec::new();
         // `next` is treated as present, so that entries which are missing just before it form a range too.
         let present = self.entries.range(expected..next).map(|(index, _)| *index);
@@ -188,24 +191,20 @@ impl Replay {
         missing
     }
 
-    /// Build the index. If entries are missing, the purge point in `recorded` moves up to the snapshot that covers
-    /// them, and this new purge point is returned too.
-    pub fn into_index(
-        self,
+    /// If entries are missing, move the purge point in `recorded` up to the snapshot that covers them, and return this
+    /// new purge point. An error if no snapshot does.
+    pub fn purge_missing(
+        &self,
         disk: &dyn Disk,
         recorded: &mut RecordedState,
-    ) -> Result<(Index, Option<EntryId>), StorageError> {
+    ) -> Result<Option<EntryId>, StorageError> {
         // A snapshot that covers the last missing entry covers all earlier ones too.
-        let new_purge_point = match self.missing(recorded).last() {
-            None => None,
-            Some(range) => Some(self.covering_snapshot(disk, range.end - 1)?),
-        };
-        if new_purge_point.is_some() {
-            recorded.purged = new_purge_point;
-            // If the snapshot is ahead of the log, no entry is left, and the log continues after the snapshot.
-            recorded.last = later(recorded.last, new_purge_point);
-        }
-        Ok((self.build(recorded), new_purge_point))
+        let Some(last_missing) = self.missing(recorded).last().map(|range| range.end - 1) else { return Ok(None) };
+        let snapshot = self.covering_snapshot(disk, last_missing)?;
+        recorded.purged = Some(snapshot);
+        // If the snapshot is ahead of the log, no entry is left, and the log continues after the snapshot.
+        recorded.last = later(recorded.last, Some(snapshot));
+        Ok(Some(snapshot))
     }
 
     /// Build the index of the entries after a snapshot, up to the first missing entry. `snapshot` is the last entry
@@ -214,23 +213,22 @@ impl Replay {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
 
         // If the log has another entry at the snapshot's index, its later entries do not continue the snapshot.
-        let differs_in_log = |last: EntryId| self.entries.get(&last.index).is_some_and(|entry| entry.id != last);
-        if snapshot.is_some_and(differs_in_log) {
-            return SalvagedIndex { index: self.build(&recorded), recorded, unusable: None };
+        if snapshot.is_some_and(|last| self.has_other_entry_than(last)) {
+            return SalvagedIndex { index: self.into_index(&recorded), recorded, unusable: None };
         }
 
-        let mut next = snapshot.map_or(0, |last| last.index + 1);
+        let mut next = index_after(snapshot);
         while let Some(entry) = self.entries.get(&next) {
             recorded.last = Some(entry.id);
             next += 1;
         }
         let unusable = self.entries.range(next..).next_back().map(|(last, _)| next..=*last);
-        SalvagedIndex { index: self.build(&recorded), recorded, unusable }
+        SalvagedIndex { index: self.into_index(&recorded), recorded, unusable }
     }
 
     /// The last entry of a snapshot that covers the missing entry `index`; an error if there is none.
     fn covering_snapshot(&self, disk: &dyn Disk, index: u64) -> Result<EntryId, StorageError> {
-        let damage = self.damage.as_ref();
+        let damage = self.first_damage.as_ref();
         if let Some(last) = newest_snapshot(disk)?.filter(|last| last.index >= index) {
             let damage = damage.map(|damage| damage.to_string());
             tracing::warn!(index, snapshot = last.index, damage, "dropped damaged entries that a snapshot covers");
@@ -251,10 +249,10 @@ impl Replay {
 
     /// Build the index for the purge point and the last entry in `recorded`. Purged entries keep only their bodies.
     /// Entries after that last entry, such as the unusable ones of a salvaged log, are left out.
-    fn build(self, recorded: &RecordedState) -> Index {
+    pub fn into_index(self, recorded: &RecordedState) -> Index {
         let mut index = Index::default();
-        let first = recorded.purged.map_or(0, |purged| purged.index + 1);
-        let next = recorded.last.map_or(0, |last| last.index + 1);
+        let first = index_after(recorded.purged);
+        let next = index_after(recorded.last);
         if let Some(purged) = recorded.purged {
             index.purge(purged);
         }

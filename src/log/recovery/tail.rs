@@ -28,13 +28,13 @@ use super::super::disk::Disk;
 use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
 use super::super::segment::{PIECE_BYTES, Segment};
-use super::super::space::{allocate, delete_spare_of, retry_when_full};
+use super::super::space::{allocate, delete_spare_in_recovery, retry_when_full};
 use super::super::writer::Tail;
-use super::controls::{later, recorded_state};
+use super::controls::{index_after, later, recorded_state};
 use super::cut::{cut, remove_seal, rewrite, zero_unreadable};
 use super::replay::{FetchEntries, Replay};
 use crate::segment::format::{HEADER_BYTES, Position, RecordKind, get_u32, get_u64};
-use crate::segment::scan::{Gap, Scan, ScannedRecord, gap_damage, is_intact, scan};
+use crate::segment::scan::{Ending, Gap, Scan, ScannedRecord, gap_damage, is_intact, scan};
 use crate::segment::seal::rows_of;
 use keelfs_base::bugs::{self, Bug};
 
@@ -47,50 +47,75 @@ pub fn open_tail(
     fetch: &FetchEntries,
 ) -> Result<(Tail, Vec<Entry>), StorageError> {
     let mut scan = scan(&segment)?;
-    // Every segment begins with a State record, which repeats the vote and the ends of the log.
-    let Some(state) = scan.records.first().filter(|record| record.header.kind == RecordKind::State).copied() else {
-        return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
-    };
+    let state_end = state_record_end(&segment, &scan)?;
     // The State record was synced before the segment got its name.
-    let proven = scan.durable.max(state.position.end());
+    let proven = scan.durable.max(state_end);
+    let Gaps { corrupt, torn } = Gaps::split_at(&scan, proven);
 
-    // The gaps before the proven offset are corruption. They are the first `corrupt_gaps` of all gaps.
-    let corrupt_gaps = if bugs::is_enabled(Bug::TruncatedDamage) {
-        // A deliberate bug that the tests must find: corruption is cut off like a torn write, so acknowledged entries
-        // are lost.
-        0
-    } else {
-        scan.gaps.iter().take_while(|gap| gap.at < proven).count()
-    };
-    replay.check_gaps(&segment, &scan, corrupt_gaps)?;
-    let fetched = fetch_lost_end(&segment, &scan, corrupt_gaps, fetch)?;
+    // Fail if corruption hides a control record, such as a vote, or last entries that no other node supplies.
+    replay.check_corrupt_gaps(&segment, &scan, corrupt)?;
+    let fetched = fetch_lost_end(&segment, &scan, corrupt, fetch)?;
 
-    // Damage after the proven offset is a torn write. Cut it off, and make the unproven records before it durable.
-    let torn_at = first_torn(&segment, &scan, proven, corrupt_gaps)?;
+    // Cut off the torn writes, and make the unproven records before them durable.
+    let torn_at = first_torn_write(&segment, &scan, proven, torn)?;
     check_end_is_readable(&segment, &scan, torn_at)?;
     prepare_for_appends(disk, &segment, &mut scan, torn_at)?;
     rewrite(&segment, proven, scan.end)?;
 
-    // The remaining records are durable now. The fetched entries follow them.
-    let mut recorded = recorded_state(&segment, &scan.records)?;
-    let rows = rows_of(&scan);
-    for row in &rows {
-        segment.bounds.add(row);
-    }
-    replay.apply(&rows);
+    // The fetched entries follow the remaining records.
+    let mut tail = tail_after_records(segment, &scan, state_end)?;
+    replay.apply(&tail.rows);
     for entry in &fetched {
         replay.add_fetched(entry);
-        recorded.last = Some(entry.id);
+        tail.recorded.last = Some(entry.id);
+    }
+    Ok((tail, fetched))
+}
+
+/// The gaps of the segment, by their cause.
+struct Gaps<'a> {
+    /// Those that begin before the proven offset.
+    corrupt: &'a [Gap],
+    /// All later ones.
+    torn: &'a [Gap],
+}
+
+impl Gaps<'_> {
+    fn split_at(scan: &Scan, proven: u64) -> Gaps<'_> {
+        // A deliberate bug that the tests must find: corruption is cut off like a torn write, so acknowledged entries
+        // are lost.
+        if bugs::is_enabled(Bug::TruncatedDamage) {
+            return Gaps { corrupt: &[], torn: &scan.gaps };
+        }
+        let corrupt_count = scan.gaps.iter().take_while(|gap| gap.at < proven).count();
+        let (corrupt, torn) = scan.gaps.split_at(corrupt_count);
+        Gaps { corrupt, torn }
+    }
+}
+
+/// The end of the State record, with which every segment begins. It repeats the vote and the ends of the log.
+fn state_record_end(segment: &Segment, scan: &Scan) -> Result<u64, StorageError> {
+    match scan.records.first() {
+        Some(first) if first.header.kind == RecordKind::State => Ok(first.position.end()),
+        _ => Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable")),
+    }
+}
+
+/// What the writer needs to continue after the records of `scan`, which are all durable. Also enters these records in
+/// the segment's `bounds`.
+fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Result<Tail, StorageError> {
+    let recorded = recorded_state(&segment, &scan.records)?;
+    let rows = rows_of(scan);
+    for row in &rows {
+        segment.bounds.add(row);
     }
 
     // Each header counts the segment's control records (votes, truncations and the like), and the writer continues that
     // count. The State record is the first of them, hence the default of 1.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
-    // The proof of `proven` may have been in a record that was cut off. The writer must know what the remaining records
-    // prove, so that it writes the missing proof again.
-    let durable = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
-    let still_proven = durable.max(state.position.end());
-    Ok((Tail { segment, end: scan.end, proven: still_proven, controls, rows, recorded }, fetched))
+    // A record that was cut off may have proven more than the remaining ones do. The writer then repeats that proof.
+    let proven = scan.records.iter().map(|record| record.header.durable as u64).fold(state_end, u64::max);
+    Ok(Tail { segment, end: scan.end, proven, controls, rows, recorded })
 }
 
 /// Clear what follows the last valid record, and allocate the rest of the segment. `torn_at` is the start of the first
@@ -105,13 +130,13 @@ fn prepare_for_appends(
     match torn_at {
         Some(at) => cut(disk, segment, scan, at)?,
         // The process ended after it had sealed this segment as full, and before it had created the next one.
-        None if scan.sealed => remove_seal(segment, scan)?,
+        None if scan.ending == Ending::Seal => remove_seal(segment, scan)?,
         None => {}
     }
 
     // If the data directory was copied, the file may have holes where nothing was written yet. Allocate them now, so
     // that no later append finds the disk full. If it is full already, files of the log's reserve make room.
-    retry_when_full(&|| delete_spare_of(disk), || allocate(&*segment.file, segment.header.bytes))
+    retry_when_full(&|| delete_spare_in_recovery(disk), || allocate(&*segment.file, segment.header.bytes))
         .map_err(|e| segment.io("allocate", e))
 }
 
@@ -123,25 +148,22 @@ fn prepare_for_appends(
 fn fetch_lost_end(
     segment: &Segment,
     scan: &Scan,
-    corrupt_gaps: usize,
+    corrupt_gaps: &[Gap],
     fetch: &FetchEntries,
 ) -> Result<Vec<Entry>, StorageError> {
     let mut fetched = Vec::new();
-    for gap in &scan.gaps[..corrupt_gaps] {
+    for gap in corrupt_gaps {
         if is_followed_by_entry(segment, scan, gap)? || held_only_a_copy(segment, scan, gap)? {
             continue;
         }
-        match fetch_gap(segment, scan, gap, fetch)? {
-            Some(entries) => fetched.extend(entries),
-            None => return Err(gap_damage(segment, scan, gap)),
-        }
+        fetched.extend(fetch_gap(segment, scan, gap, fetch)?);
     }
     Ok(fetched)
 }
 
 /// Whether a record after the gap continues the log, and so shows how many entries the gap held.
 fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
-    let (before, after) = scan.records.split_at(gap.records_before);
+    let (before, after) = scan.records_around(gap);
     let last_before = recorded_state(segment, before)?.last.map(|last| last.index);
     Ok(after.iter().any(|record| match record.header.kind {
         RecordKind::Entry => true,
@@ -152,23 +174,19 @@ fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<boo
     }))
 }
 
-/// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap
-/// exactly.
+/// Fetch the entries of a gap at the end of the log. The gap is reported as damage unless other nodes have committed
+/// entries that fill it exactly.
 ///
 /// An exact fit does not prove that the gap held the fetched entries: it may have held different entries of the same
 /// length. That is harmless. Only one entry is committed at each index, so the lost entries were then never committed.
-fn fetch_gap(
-    segment: &Segment,
-    scan: &Scan,
-    gap: &Gap,
-    fetch: &FetchEntries,
-) -> Result<Option<Vec<Entry>>, StorageError> {
-    let (before, after) = scan.records.split_at(gap.records_before);
-    let Some(gap_end) = after.first().map(|record| record.position.offset) else { return Ok(None) };
+fn fetch_gap(segment: &Segment, scan: &Scan, gap: &Gap, fetch: &FetchEntries) -> Result<Vec<Entry>, StorageError> {
+    let damage = || gap_damage(segment, scan, gap);
+    let (before, after) = scan.records_around(gap);
+    let gap_end = after.first().ok_or_else(damage)?.position.offset;
     // The fetched entries become the end of the log, which is wrong if a later record has moved that end.
     let moves_end = |record: &ScannedRecord| matches!(record.header.kind, RecordKind::Truncate | RecordKind::Purge);
     if after.iter().any(moves_end) {
-        return Ok(None);
+        return Err(damage());
     }
 
     let recorded = recorded_state(segment, before)?;
@@ -180,34 +198,36 @@ fn fetch_gap(
     let mut last = recorded.last;
     let mut at = gap.at as u32;
     while at < gap_end {
-        let Some(entry) = fetch_successor(last, committed, fetch) else { return Ok(None) };
+        let entry = fetch_successor(last, committed, fetch).ok_or_else(damage)?;
         let position = Position { segment: segment.header.sequence, offset: at, ..Position::unwritten(&entry) };
         last = Some(entry.id);
         at = position.end() as u32;
         entries.push(entry);
     }
-    Ok((at == gap_end).then_some(entries))
+    if at == gap_end { Ok(entries) } else { Err(damage()) }
 }
 
 /// Fetch the entry that follows `last`, with its body. `None` if other nodes do not supply it, or if their log may
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
-    let next = last.map_or(0, |last| last.index + 1);
+    let next = index_after(last);
     // `fetch` takes the first and the last index of a range for neighbours, which are wanted only for comparison, and
     // keeps asking until it has the entries between them. So the range is `next` with one index on each side.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
-    if let Some(last) = last {
-        let is_same_log = match fetched.iter().find(|entry| entry.id.index == last.index) {
-            Some(theirs) => theirs.id == last,
-            // The other node has not sent its entry at this index. But a committed entry is the same on all nodes.
-            None => Some(last.index) <= committed,
-        };
-        if !is_same_log {
-            return None;
-        }
+    if last.is_some_and(|last| may_differ_at(last, committed, &fetched)) {
+        return None;
     }
     fetched.into_iter().find(|entry| entry.id.index == next && matches!(entry.body, Body::Bytes(_)))
+}
+
+/// Whether the node that has sent `fetched` may have another entry than `ours` at that index.
+fn may_differ_at(ours: EntryId, committed: Option<u64>, fetched: &[Entry]) -> bool {
+    match fetched.iter().find(|entry| entry.id.index == ours.index) {
+        Some(theirs) => theirs.id != ours,
+        // That node has not sent its entry at this index. Only a committed entry is the same on all nodes.
+        None => committed.is_none_or(|committed| ours.index > committed),
+    }
 }
 
 /// Whether a gap held only one copy of earlier data, so that no new entry is lost. Such a copy is an Import record,
@@ -236,11 +256,16 @@ fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, S
 }
 
 /// The start of the first torn write, if there is one: the first damaged header, command or body from `proven` on.
-fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) -> Result<Option<u64>, StorageError> {
-    // The first gap that is not corruption begins with a torn header. So may the bytes behind the last valid record.
-    let torn_header_at = match scan.gaps.get(corrupt_gaps) {
+fn first_torn_write(
+    segment: &Segment,
+    scan: &Scan,
+    proven: u64,
+    torn_gaps: &[Gap],
+) -> Result<Option<u64>, StorageError> {
+    let torn_header_at = match torn_gaps.first() {
         Some(gap) => Some(gap.at),
-        None => scan.torn.then_some(scan.end),
+        None if scan.ending == Ending::TornHeader => Some(scan.end),
+        None => None,
     };
 
     // The scan has verified only headers. An earlier record may have a torn command or body.

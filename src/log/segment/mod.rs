@@ -58,6 +58,25 @@ fn is_unreadable(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }
 
+/// What somebody other than the log has done to the file of a segment.
+#[derive(Clone, Copy)]
+pub enum Loss {
+    Deleted,
+    Replaced,
+    Truncated,
+}
+
+impl Loss {
+    /// The words that follow the path of the file in a message.
+    pub fn description(self) -> &'static str {
+        match self {
+            Loss::Deleted => "was deleted",
+            Loss::Replaced => "was replaced by another file",
+            Loss::Truncated => "was truncated",
+        }
+    }
+}
+
 /// An open segment. Readers hold it in an `Arc`, so they can finish a read after the log has removed the segment.
 pub struct Segment {
     pub header: SegmentHeader,
@@ -94,24 +113,22 @@ impl Segment {
         self.file.release(&segment_name(self.header.sequence));
     }
 
-    /// Check whether somebody has deleted, replaced or truncated the open file. Returns what has happened, as words for
-    /// a message, such as "was deleted". `None`: the file is in its place.
-    pub fn loss(&self) -> io::Result<Option<&'static str>> {
+    /// Check whether somebody has deleted, replaced or truncated the open file.
+    pub fn loss(&self) -> io::Result<Option<Loss>> {
         match self.file.has_name(&segment_name(self.header.sequence)) {
-            // The name still refers to this file, but the file may have been truncated.
             Ok(true) => self.loss_by_length(self.file.length()),
-            Ok(false) => Ok(Some("was replaced by another file")),
-            // `loss_by_length` reports `NotFound` as a deleted file, and passes other errors on.
-            Err(error) => self.loss_by_length(Err(error)),
+            Ok(false) => Ok(Some(Loss::Replaced)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Loss::Deleted)),
+            Err(error) => Err(error),
         }
     }
 
-    /// Like [`loss`](Self::loss), but judges only by `length`: the result of asking for the length of the file.
-    pub fn loss_by_length(&self, length: io::Result<u64>) -> io::Result<Option<&'static str>> {
+    /// Like [`loss`](Self::loss), but from the result of asking for the file's length, which shows no replacement.
+    pub fn loss_by_length(&self, length: io::Result<u64>) -> io::Result<Option<Loss>> {
         match length {
-            Ok(bytes) if bytes < self.header.bytes => Ok(Some("was truncated")),
+            Ok(bytes) if bytes < self.header.bytes => Ok(Some(Loss::Truncated)),
             Ok(_) => Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some("was deleted")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Loss::Deleted)),
             Err(error) => Err(error),
         }
     }

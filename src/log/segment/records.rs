@@ -23,35 +23,32 @@ use crate::entry::EntryId;
 use crate::error::StorageError;
 
 impl Segment {
-    /// The command of the record at `position`, and its body if `with_body` is set (else empty). Verifies both, and
-    /// that the record has this kind and id.
-    pub fn read_record(
-        &self,
-        position: &Position,
-        kind: RecordKind,
-        id: EntryId,
-        with_body: bool,
-    ) -> Result<(Bytes, Bytes), StorageError> {
-        let to = if with_body { position.body_end() } else { position.command_at() + position.command_bytes as u64 };
-        let buffer = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, to)?);
+    /// The command and the body of entry `id`, whose record is at `position`, verified.
+    pub fn read_entry(&self, position: &Position, id: EntryId) -> Result<(Bytes, Bytes), StorageError> {
+        let record = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, position.body_end())?);
+        let command = self.verified_command(position, id, &record)?;
+        let body = record.slice(position.body_in_record()..);
+        self.check_blocks(position, &record[..position.head_bytes()], 0, &body, id.index)?;
+        Ok((command, body))
+    }
 
-        let head = &buffer[..position.head_bytes()];
-        let header = self.check_head(position, head, kind, id.index)?;
-        // Of the id, `check_head` has compared only the index, because an *import*, a body that is stored without its
-        // entry, has no more than that. An entry must also have the expected term and node.
-        if kind == RecordKind::Entry && header.id != id {
+    /// Like [`read_entry`](Self::read_entry), but does not read the body.
+    pub fn read_entry_command(&self, position: &Position, id: EntryId) -> Result<Bytes, StorageError> {
+        let command_end = position.command_at() + position.command_bytes as u64;
+        let record = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, command_end)?);
+        self.verified_command(position, id, &record)
+    }
+
+    /// Verify the head and the command at the start of `record`, and that they belong to entry `id`.
+    fn verified_command(&self, position: &Position, id: EntryId, record: &Bytes) -> Result<Bytes, StorageError> {
+        let header = self.check_head(position, &record[..position.head_bytes()], RecordKind::Entry, id.index)?;
+        // Of the id, `check_head` has compared only the index, because a body without its entry has no more than that.
+        if header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
-
-        let command = buffer.slice(position.command_in_record());
+        let command = record.slice(position.command_in_record());
         self.check_command(position, &header, &command, id.index)?;
-        if !with_body {
-            return Ok((command, Bytes::new()));
-        }
-
-        let body = buffer.slice(position.body_in_record()..);
-        self.check_blocks(position, head, 0, &body, id.index)?;
-        Ok((command, body))
+        Ok(command)
     }
 
     /// Bytes `from..to` of the body of the record at `position`, verified.

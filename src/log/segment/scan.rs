@@ -40,6 +40,18 @@ pub struct Gap {
     pub controls_before_next: u32,
 }
 
+/// What a scan has found at [`Scan::end`].
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Ending {
+    /// Nothing that looks like a record of this segment.
+    #[default]
+    Blank,
+    /// The Seal record, which is not among [`Scan::records`].
+    Seal,
+    /// Bytes that begin like a record of this segment, but are not a valid record.
+    TornHeader,
+}
+
 /// The content of a segment.
 #[derive(Default)]
 pub struct Scan {
@@ -48,13 +60,9 @@ pub struct Scan {
     /// The offset at which a further record would begin: the end of the last record in `records`, or the start of the
     /// Seal record if there is one.
     pub end: u64,
-    /// The scan has ended at a Seal record, which is not among `records`.
-    pub sealed: bool,
-    /// The bytes at `end` begin like a record of this segment, but are not a valid record.
-    pub torn: bool,
-    /// The end of all bytes that were found written, up to which recovery overwrites what it removes. If the Seal
-    /// record begins at `end`, or a torn record whose length fits in the segment, this is the end of that record. In
-    /// all other cases it equals `end`.
+    pub ending: Ending,
+    /// The end of the Seal record or torn record that begins at `end`. Equals `end` if there is neither, or if the torn
+    /// record's length does not fit in the segment. Recovery overwrites what it removes up to here.
     pub used_end: u64,
     /// The largest [`RecordHeader::durable`] of all records: the segment was certainly synced up to this offset.
     pub durable: u64,
@@ -66,6 +74,11 @@ impl Scan {
     /// Whether the disk cannot read this position.
     pub fn is_unreadable(&self, at: u64) -> bool {
         self.unreadable.contains(&(at - at % PIECE_BYTES))
+    }
+
+    /// The records before this gap, and those after it.
+    pub fn records_around(&self, gap: &Gap) -> (&[ScannedRecord], &[ScannedRecord]) {
+        self.records.split_at(gap.records_before)
     }
 
     /// The last record of an entry before this gap.
@@ -87,25 +100,32 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
         scan.durable = scan.durable.max(record.header.durable as u64);
         if record.header.kind == RecordKind::Seal {
             scan.end = record.position.offset as u64;
-            scan.sealed = true;
+            scan.ending = Ending::Seal;
             break;
         }
         scan.end = record.position.end();
         scan.records.push(record);
     }
 
-    // Without a Seal record, the bytes behind the last valid record may be the beginning of a torn write.
-    if !scan.sealed
-        && let Some(header_bytes) = window.get(scan.end, HEADER_BYTES as u64)?
-    {
-        scan.torn = has_record_magic(&segment.header, header_bytes);
-        // The lengths in a torn header may be garbage. They count only if the record would fit in the segment.
-        if let Some(torn) = unverified_position(&segment.header, scan.end as u32, header_bytes) {
-            scan.used_end = scan.used_end.max(torn.end());
-        }
+    if scan.ending != Ending::Seal {
+        detect_torn_record(&mut window, &mut scan)?;
     }
     scan.unreadable = window.unreadable;
     Ok(scan)
+}
+
+/// Update `scan.ending` and `scan.used_end` if the bytes behind the last valid record begin a torn write.
+fn detect_torn_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<(), StorageError> {
+    let segment = &window.segment.header;
+    let Some(header_bytes) = window.get(scan.end, HEADER_BYTES as u64)? else { return Ok(()) };
+    if has_record_magic(segment, header_bytes) {
+        scan.ending = Ending::TornHeader;
+    }
+    // The lengths in a torn header may be garbage. They count only if the record would fit in the segment.
+    if let Some(torn) = unverified_position(segment, scan.end as u32, header_bytes) {
+        scan.used_end = scan.used_end.max(torn.end());
+    }
+    Ok(())
 }
 
 /// The record at `scan.end`. If there is no valid one, returns the next valid record, and adds the range in between to

@@ -132,11 +132,10 @@ impl Log {
             self.shared.snapshot_bytes.store(reader.bytes(), Ordering::Relaxed);
         }
 
-        let purged = self.shared.memory.lock().index.purged.map(|purged| purged.index);
-        let covered = reader.as_ref().map(|reader| reader.last.index);
-        // `None`, for no snapshot or no purge, is lower than any index.
+        let purged = self.shared.memory.lock().index.purged;
+        let newest = reader.as_ref().map(|reader| reader.last);
         match skipped_damage {
-            Some(damaged) if covered < purged => Err(damaged),
+            Some(damaged) if !covers(newest, purged) => Err(damaged),
             _ => Ok(reader),
         }
     }
@@ -161,12 +160,12 @@ impl Log {
     /// The caller must have read `purged` before `newest`. In the other order, a new snapshot and a purge between the
     /// two reads would look like a missing file.
     pub fn check_coverage(&self, purged: Option<EntryId>, newest: Option<EntryId>) -> Result<(), StorageError> {
-        let purged = purged.map(|purged| purged.index);
-        if newest.map(|newest| newest.index) >= purged {
+        if covers(newest, purged) {
             return Ok(());
         }
+        let index = purged.map(|purged| purged.index);
         let what = "the log begins after this entry, and the snapshot that covers it is missing".into();
-        Err(StorageError::Damaged { file: self.shared.disk.path_of(""), offset: 0, index: purged, what })
+        Err(StorageError::Damaged { file: self.shared.disk.path_of(""), offset: 0, index, what })
     }
 
     /// Read the newest snapshot file completely, bypassing the page cache, and verify it. Returns its size; 0 without a
@@ -187,4 +186,10 @@ impl Log {
         }
         verified
     }
+}
+
+/// Whether a snapshot that ends with the entry `snapshot` covers all purged entries, if there are any.
+fn covers(snapshot: Option<EntryId>, purged: Option<EntryId>) -> bool {
+    let Some(purged) = purged else { return true };
+    snapshot.is_some_and(|last| last.index >= purged.index)
 }

@@ -10,44 +10,39 @@
 
 use keelfs_base::bugs::{self, Bug};
 
-use super::Writer;
 use super::completion::{Completion, complete_entry, complete_import};
+use super::{Failure, Writer};
 use crate::entry::EntryId;
 use crate::error::StorageError;
 use crate::memory::queue::{Batch, Job, SYNC_TIMING};
 
 impl Writer {
-    /// Write and sync a batch, and call its callbacks. False if it has failed, and the log with it.
-    pub(super) fn write_batch(&mut self, batch: Batch) -> bool {
+    /// Write and sync a batch, and call its callbacks. On an error, they are left uncalled in the [`Failure`].
+    pub(super) fn write_batch(&mut self, batch: Batch) -> Result<(), Failure> {
         // A deliberate bug that the tests must find: a vote is acknowledged without a sync, so a crash can lose it.
         let skips_sync = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
 
         let mut completions = Vec::with_capacity(batch.jobs.len());
         let mut jobs = batch.jobs.into_iter();
         while let Some(job) = jobs.next() {
-            match self.put_job(job) {
+            match self.stage_job(job) {
                 Ok(completion) => completions.extend(completion),
-                Err(error) => {
-                    self.fail(error, completions, jobs.collect());
-                    return false;
-                }
+                Err(error) => return Err(Failure { error, staged: completions, unstaged: jobs.collect() }),
             }
         }
 
-        let finished = if skips_sync { self.flush() } else { self.finish_batch(batch.committed) };
-        if let Err(error) = finished {
-            self.fail(error, completions, Vec::new());
-            return false;
+        let written = if skips_sync { self.flush() } else { self.make_durable(batch.committed) };
+        if let Err(error) = written {
+            return Err(Failure { error, staged: completions, unstaged: Vec::new() });
         }
         self.complete(completions);
-        true
+        Ok(())
     }
 
-    /// Make the staged records durable. Add a mark if `committed` is not the last committed entry that the records name
-    /// already, which is `recorded.committed`.
-    fn finish_batch(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
+    /// Flush and sync the staged records, with a mark if the last committed entry has changed.
+    fn make_durable(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if committed != self.recorded.committed {
-            self.put_mark(committed)?;
+            self.stage_mark(committed)?;
         }
         self.flush()?;
         let unsynced = self.synced..self.end;
@@ -63,7 +58,7 @@ impl Writer {
     /// if a crash loses it, no acknowledged data is lost, only the proof that the last batch was durable.
     pub(super) fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if self.has_unproven_sync() || committed != self.recorded.committed {
-            self.put_mark(committed)?;
+            self.stage_mark(committed)?;
             self.flush()?;
         }
         Ok(())

@@ -90,6 +90,21 @@ impl Tail {
     }
 }
 
+/// An error that closes the log for writing, and the jobs of the batch that it has interrupted.
+struct Failure {
+    error: StorageError,
+    /// What was left to do for the jobs whose records were staged already.
+    staged: Vec<Completion>,
+    /// The rest of the batch.
+    unstaged: Vec<Job>,
+}
+
+impl Failure {
+    fn without_jobs(error: StorageError) -> Failure {
+        Failure { error, staged: Vec::new(), unstaged: Vec::new() }
+    }
+}
+
 impl Writer {
     pub fn new(shared: Arc<Shared>, tail: Tail) -> Writer {
         let Tail { segment, end, proven, controls, rows, recorded } = tail;
@@ -105,7 +120,7 @@ impl Writer {
         if ended.is_err() {
             let source = std::io::Error::other("the thread panicked");
             let error = StorageError::Io { operation: "run the writer of", file: self.shared.disk.path_of(""), source };
-            self.fail(error, Vec::new(), Vec::new());
+            self.fail(Failure::without_jobs(error));
         }
     }
 
@@ -113,9 +128,10 @@ impl Writer {
         loop {
             let work = self.shared.next_work(self.has_unproven_sync());
             let is_closing = matches!(work, Work::Close(_));
-            let has_succeeded = self.step(work);
-            if is_closing || !has_succeeded {
-                return;
+            match self.execute(work) {
+                Ok(()) if is_closing => return,
+                Ok(()) => {}
+                Err(failure) => return self.fail(failure),
             }
         }
     }
@@ -126,10 +142,12 @@ impl Writer {
         if self.shared.memory.lock().failed.is_some() {
             return false;
         }
-        match self.shared.poll_work(self.has_unproven_sync()) {
-            Some(work) => self.step(work),
-            None => false,
+        let Some(work) = self.shared.poll_work(self.has_unproven_sync()) else { return false };
+        if let Err(failure) = self.execute(work) {
+            self.fail(failure);
+            return false;
         }
+        true
     }
 
     /// Whether the last sync went further than any written record says.
@@ -137,23 +155,15 @@ impl Writer {
         self.synced > self.proven
     }
 
-    /// Do one piece of work. False if it has failed, and the log with it.
-    fn step(&mut self, work: Work) -> bool {
+    fn execute(&mut self, work: Work) -> Result<(), Failure> {
         match work {
             Work::Batch(batch) => self.write_batch(batch),
-            Work::Mark(committed) | Work::Close(committed) => {
-                if let Err(error) = self.write_mark(committed) {
-                    self.fail(error, Vec::new(), Vec::new());
-                    return false;
-                }
-                true
-            }
+            Work::Mark(committed) | Work::Close(committed) => self.write_mark(committed).map_err(Failure::without_jobs),
         }
     }
 
-    /// Close the log for writing, and pass the error to all callbacks in order. `completions` are from the jobs of the
-    /// batch that were staged already, and `unstaged` is the rest of the batch.
-    fn fail(&mut self, error: StorageError, completions: Vec<Completion>, unstaged: Vec<Job>) {
+    /// Close the log for writing, and pass the error to all callbacks in order.
+    fn fail(&mut self, Failure { error, staged, unstaged }: Failure) {
         tracing::error!(%error, "the log failed and is closed for writing");
         let error = Arc::new(error);
 
@@ -163,7 +173,7 @@ impl Writer {
         let on_failure = std::mem::take(&mut memory.on_failure);
         drop(memory);
 
-        for completion in completions {
+        for completion in staged {
             if let Completion::Done(done) = completion {
                 done(Err(error.clone()));
             }

@@ -22,25 +22,25 @@ use crate::segment::format::{
 
 impl Writer {
     /// Stage the record of a job. Returns what remains to be done after the sync, if anything.
-    pub(super) fn put_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
+    pub(super) fn stage_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
         match job {
             Job::Entry { id, serial, command, body } => {
-                let position = self.put(RecordKind::Entry, id, &command, &body)?;
+                let position = self.stage(RecordKind::Entry, id, &command, &body)?;
                 self.recorded.last = Some(id);
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Import { index, serial, body } => {
                 // An import is a body without its entry, so it has only a log index: no term, no node and no command.
-                let position = self.put(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
+                let position = self.stage(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
                 Ok(Some(Completion::Import { index, serial, position }))
             }
             Job::Repair { id, serial, command, body } => {
                 // A repair is a new copy of an entry that the log holds already, so `recorded.last` does not change.
-                let position = self.put(RecordKind::Repair, id, &command, &body)?;
+                let position = self.stage(RecordKind::Repair, id, &command, &body)?;
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Vote(vote) => {
-                self.put(RecordKind::Vote, NO_ID, &vote, &Bytes::new())?;
+                self.stage_data(RecordKind::Vote, NO_ID, &vote)?;
                 self.recorded.vote = Some(vote);
                 Ok(None)
             }
@@ -48,12 +48,12 @@ impl Writer {
                 // `last` is stored twice: as the record's data, and as its id. Recovery needs the id for a sealed
                 // segment, where it reads only the table of contents, which has the ids of records but not their data.
                 let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
-                self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
+                self.stage_data(RecordKind::Truncate, id, &encode_id(last))?;
                 self.recorded.last = last;
                 Ok(None)
             }
             Job::Purge { upto } => {
-                self.put(RecordKind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
+                self.stage_data(RecordKind::Purge, NO_ID, &encode_id(Some(upto)))?;
                 self.recorded.purged = Some(upto);
                 // If the purge leaves no entry, the log continues after `upto`.
                 if self.recorded.last.is_none_or(|last| last.index <= upto.index) {
@@ -66,15 +66,19 @@ impl Writer {
     }
 
     /// Stage a *mark*: a record that names the last committed entry.
-    pub(super) fn put_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
-        self.put(RecordKind::Mark, NO_ID, &encode_id(committed), &Bytes::new())?;
+    pub(super) fn stage_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
+        self.stage_data(RecordKind::Mark, NO_ID, &encode_id(committed))?;
         self.recorded.committed = committed;
         Ok(())
     }
 
-    /// Stage one record. If the segment is full, continue in the next one. A record that is no entry has its data in
-    /// `command`.
-    fn put(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
+    /// Stage a record that has no body, and has its data in the place of an entry's command.
+    fn stage_data(&mut self, kind: RecordKind, id: EntryId, data: &[u8]) -> Result<(), StorageError> {
+        self.stage(kind, id, data, &Bytes::new()).map(drop)
+    }
+
+    /// Stage one record. If the segment is full, continue in the next one.
+    fn stage(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
         if !self.fits(&self.next_position(command, body)) {
             self.roll_over()?;
         }
@@ -83,7 +87,7 @@ impl Writer {
             return Err(self.segment.io("write", std::io::Error::other("the record is larger than a segment")));
         }
 
-        self.stage(kind, id, position, command, body);
+        self.stage_at(kind, id, position, command, body);
         if kind.has_seal_row() {
             let row = SealRow { kind, id, position };
             // The bounds note which entries the segment holds or truncates. They decide when it may be removed.
@@ -113,7 +117,7 @@ impl Writer {
     }
 
     /// Encode a record for the next flush. The caller has made sure that it fits.
-    pub(super) fn stage(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
+    pub(super) fn stage_at(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
         // Two fields of each header help recovery to judge damage before this record. `durable`, the offset up to which
         // the segment is synced, tells damage from an interrupted write. `controls` counts the *control records*, such
         // as votes, which no peer can replace. A jump in that count shows that such a record was lost.

@@ -16,6 +16,7 @@ use super::create::create_segment;
 use super::zeros::Zeros;
 use crate::error::StorageError;
 use crate::segment::format::{HEADER_BYTES, NO_ID, ROW_BYTES, RecordKind};
+use crate::space::SegmentSpace;
 
 impl Writer {
     /// Seal this segment and continue in the next one, which is written only after all of this one is durable.
@@ -34,7 +35,7 @@ impl Writer {
             row.encode(&mut encoded_rows);
         }
         let position = self.next_position(&encoded_rows, &Bytes::new());
-        self.stage(RecordKind::Seal, NO_ID, position, &encoded_rows, &Bytes::new());
+        self.stage_at(RecordKind::Seal, NO_ID, position, &encoded_rows, &Bytes::new());
         self.flush()?;
 
         // Somebody may have deleted, replaced or truncated the file; `loss` then says which. Check now, because writing
@@ -60,9 +61,8 @@ impl Writer {
 
     /// Create the next segment, and make it the active one.
     fn begin_next_segment(&mut self) -> Result<(), StorageError> {
-        // A spare is a preallocated file. If there is none, the guard keeps other threads from spending the disk's last
-        // free bytes on a new spare while this segment is allocated.
-        let (spare, allocation_guard) = self.shared.take_spare();
+        // A spare is a preallocated file, which counts as free space of the log until it has become a segment.
+        let SegmentSpace { spare, allocation_guard } = self.shared.claim_segment_space();
         let uses_spare = spare.is_some();
         let sequence = self.segment.header.sequence + 1;
         // This also writes the State record, which ends at the offset `end`.
@@ -74,8 +74,7 @@ impl Writer {
         // The table of contents of the new segment has 0 rows so far.
         memory.active_free_bytes = segment.free_bytes(end, 0);
         if uses_spare {
-            // `take_spare` has raised this count, so that the spare counted as free space until it became a segment.
-            memory.segments_in_progress -= 1;
+            memory.claimed_spares -= 1;
         }
         memory.segments.insert(sequence, segment.clone());
 

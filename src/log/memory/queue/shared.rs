@@ -105,8 +105,7 @@ impl Shared {
                 return Work::Close(memory.committed);
             }
 
-            let needs_mark = has_unproven_sync || memory.is_committed_changed;
-            if !needs_mark {
+            if !memory.needs_mark(has_unproven_sync) {
                 memory.is_writer_idle = true;
                 self.wake.wait(&mut memory);
                 memory.is_writer_idle = false;
@@ -118,8 +117,7 @@ impl Shared {
             let is_due = self.wake.wait_until(&mut memory, deadline).timed_out();
             let has_other_work = !memory.queue.is_empty() || memory.closing;
             if is_due && !has_other_work {
-                memory.is_committed_changed = false;
-                return Work::Mark(memory.committed);
+                return memory.take_mark();
             }
         }
     }
@@ -128,14 +126,12 @@ impl Shared {
     pub fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
         let mut memory = self.memory.lock();
         if !memory.queue.is_empty() {
-            return Some(Work::Batch(memory.take_batch()));
+            Some(Work::Batch(memory.take_batch()))
+        } else if memory.needs_mark(has_unproven_sync) {
+            Some(memory.take_mark())
+        } else {
+            None
         }
-        let needs_mark = has_unproven_sync || memory.is_committed_changed;
-        if !needs_mark {
-            return None;
-        }
-        memory.is_committed_changed = false;
-        Some(Work::Mark(memory.committed))
     }
 
     /// An error if a record whose command and body have these lengths does not fit in an empty segment. `what` names

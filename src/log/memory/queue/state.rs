@@ -12,14 +12,14 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::job::{Batch, Job, OnFailure};
+use super::job::{Batch, Job, OnFailure, Work};
 use crate::entry::{Body, Entry, EntryId};
 use crate::error::StorageError;
 use crate::memory::cache::{Cache, CachedEntry};
 use crate::memory::index::{BodyPosition, Index};
 use crate::options::Options;
-use crate::segment::Segment;
 use crate::segment::format::{Position, RecordKind};
+use crate::segment::{Loss, Segment};
 
 /// The first and last entries of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,9 +48,9 @@ pub struct Memory {
     pub imports: BTreeMap<u64, QueuedImport>,
     /// All *segments*, the files of the log, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// The segments whose files somebody had deleted, replaced or truncated by the time the writer finished (*sealed*)
-    /// them. Each has words for a message, such as "was deleted". The next start would not find their content.
-    pub lost_before_seal: BTreeMap<u32, &'static str>,
+    /// The segments whose files were lost by the time the writer finished (*sealed*) them. The next start would not
+    /// find their content.
+    pub lost_before_seal: BTreeMap<u32, Loss>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
     /// The segment in which the current batch began. The index learns the positions of a batch only when the whole
@@ -62,11 +62,11 @@ pub struct Memory {
     pub spares: Vec<String>,
     /// The number of spares that the writer has taken from `spares`, and is turning into segments. They still count as
     /// free space of the log.
-    pub segments_in_progress: u64,
+    pub claimed_spares: u64,
     /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
     /// half-made spare count neither as free on the disk nor as a spare. [`crate::space`] uses this earlier value so
     /// that the log's free space does not seem to shrink meanwhile.
-    pub free_before_spare: Option<u64>,
+    pub free_before_allocation: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
     /// The *committed point*: the last entry that Raft has reported as committed. It may be ahead of the durable
@@ -85,7 +85,7 @@ pub struct Memory {
     /// The last clone of the log was dropped.
     pub(super) closing: bool,
     /// `committed` has changed since the writer last fetched work, so a mark may be needed.
-    pub(super) is_committed_changed: bool,
+    is_committed_changed: bool,
 }
 
 impl Memory {
@@ -100,8 +100,8 @@ impl Memory {
             active,
             batch_segment: active,
             active_free_bytes: 0,
-            segments_in_progress: 0,
-            free_before_spare: None,
+            claimed_spares: 0,
+            free_before_allocation: None,
             spares: Vec::new(),
             vote: None,
             committed: None,
@@ -199,6 +199,17 @@ impl Memory {
     pub(super) fn take_batch(&mut self) -> Batch {
         self.is_committed_changed = false;
         Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
+    }
+
+    /// Whether the writer has something to record although no job is queued: how far its last sync went, or a new
+    /// committed point.
+    pub(super) fn needs_mark(&self, has_unproven_sync: bool) -> bool {
+        has_unproven_sync || self.is_committed_changed
+    }
+
+    pub(super) fn take_mark(&mut self) -> Work {
+        self.is_committed_changed = false;
+        Work::Mark(self.committed)
     }
 
     /// Take all queued jobs after a failure, when nothing will be written.
