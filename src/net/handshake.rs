@@ -74,7 +74,9 @@ pub(super) async fn connect(
     match response.kind {
         KIND_HELLO => {}
         KIND_REFUSED => return Err(refused(String::from_utf8_lossy(&response.header).into_owned())),
-        KIND_REJECTED => return Err(report_rejection(&response.header, |rejection| notify(admission, rejection))),
+        KIND_REJECTED => {
+            return Err(report_rejection(&response.header, |rejection| report_expulsion(admission, rejection)));
+        }
         other => return Err(refused(format!("unexpected response of kind {other}"))),
     }
 
@@ -110,7 +112,7 @@ fn admit_server(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> st
 }
 
 /// A peer has rejected this process: report that to [`AdmissionCheck::expelled`]. A client has no admission check.
-pub(super) fn notify(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
+pub(super) fn report_expulsion(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
     if let Some(admission) = admission {
         admission.expelled(rejection);
     }
@@ -187,6 +189,25 @@ fn check_hello(
     proven_role: Option<Role>,
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> std::result::Result<(), Denial> {
+    check_destination(own, hello, proven_role)?;
+
+    let refuse = |why: String| Err(Denial::Refused(why));
+    match hello.node {
+        // A client needs no admission.
+        None if hello.purpose == Purpose::Client => Ok(()),
+        None => refuse(format!("a client may not open a link for {:?} messages", hello.purpose)),
+        Some(node) if proven_role == Some(Role::Client) => {
+            refuse(format!("the caller claims to be node {node}, but its certificate is that of a client"))
+        }
+        Some(node) if own.node == Some(node) => {
+            refuse(format!("the caller claims to be node {node}, which is this node"))
+        }
+        Some(node) => admit(node, &hello.start).map_err(Denial::Rejected),
+    }
+}
+
+/// Check that the caller has reached the cluster and the node that it wants.
+fn check_destination(own: &Identity, hello: &Hello, proven_role: Option<Role>) -> std::result::Result<(), Denial> {
     let refuse = |why: String| Err(Denial::Refused(why));
 
     // If `keelfs recover` has replaced the caller's cluster with this one, a calling node is rejected, and a client is
@@ -197,7 +218,6 @@ fn check_hello(
         return Err(if is_node { Denial::Rejected(rejection) } else { Denial::Refused(rejection.why) });
     }
 
-    // The caller must have reached the cluster and the node that it wants.
     let is_client_of_any_cluster = hello.cluster.is_nil() && hello.node.is_none();
     if hello.cluster != own.cluster && !is_client_of_any_cluster {
         let ours = own.cluster;
@@ -207,21 +227,7 @@ fn check_hello(
     if hello.expected.is_some() && hello.expected != own.node {
         return refuse(format!("this is {}, but the caller expects {}", name(own.node), name(hello.expected)));
     }
-
-    // A client needs no admission, but a node does.
-    let Some(node) = hello.node else {
-        return match hello.purpose {
-            Purpose::Client => Ok(()),
-            other => refuse(format!("a client may not open a link for {other:?} messages")),
-        };
-    };
-    if proven_role == Some(Role::Client) {
-        return refuse(format!("the caller claims to be node {node}, but its certificate is that of a client"));
-    }
-    if hello.node == own.node {
-        return refuse(format!("the caller claims to be node {node}, which is this node"));
-    }
-    admit(node, &hello.start).map_err(Denial::Rejected)
+    Ok(())
 }
 
 /// How an error names a process with this node id. `None`: the process is not a node.

@@ -20,7 +20,7 @@ use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
 use super::handshake::{self, Hello};
 use super::identity::{Caller, Identity, NodeId, Rejection, Start};
-use super::keys::PeerCertificate;
+use super::keys::{Keys, PeerCertificate};
 use super::message::{KIND_LEDGER, KIND_REJECTED, Message};
 use super::responses::{CallInProgress, Responses, permits};
 use super::tls;
@@ -108,6 +108,29 @@ struct Accepted {
     /// The caller's certificate. `None`: this process uses no certificates.
     certificate: Option<PeerCertificate>,
 }
+
+/// What the requests of one connection share.
+struct Connection {
+    caller: Caller,
+    /// The caller's certificate, until the ledger has recorded that it is in use.
+    unrecorded_certificate: Option<PeerCertificate>,
+    /// The budget for the bytes of this caller's requests.
+    request_bytes: Arc<Semaphore>,
+    responses: Responses,
+    /// Cancelled when the connection has ended. That ends a client's requests, and all requests about the ledger.
+    disconnected: CancellationToken,
+}
+
+/// What a caller may use while it is connected.
+struct Budgets {
+    request_bytes: Arc<Semaphore>,
+    /// The budget for responses that a client shares with all clients. A peer has only that of its connection.
+    shared_response_bytes: Option<Arc<Semaphore>>,
+    /// Counts a client against the number of clients. Peers are not counted.
+    _client_permit: Option<OwnedSemaphorePermit>,
+}
+
+struct TooManyClients;
 
 /// Accepts links until it is stopped.
 pub struct Server<H> {
@@ -233,31 +256,21 @@ impl<H: Handler> Server<H> {
         let limit = certificate.as_ref().and_then(PeerCertificate::limit);
         let caller = Caller { address, node, start, purpose, key, limit };
 
-        // When this function returns, the token cancels a client's requests, and all requests about the ledger.
         let disconnected = CancellationToken::new();
         let _cancel_on_return = disconnected.clone().drop_guard();
 
-        // A peer gets a budget of its own. A client counts against the number of clients, and shares their budgets.
-        let (request_bytes, _client_permit) = match node {
-            Some(_) => (Arc::new(Semaphore::new(PEER_BYTES_MAX)), None),
-            None => match self.clients.clone().try_acquire_owned() {
-                Ok(permit) => (self.client_bytes.clone(), Some(permit)),
-                Err(_) => {
-                    // Make idle clients disconnect, so that this client finds a place when it tries again.
-                    self.crowded.notify_waiters();
-                    return self.log_refusal(address, "too many clients are connected");
-                }
-            },
+        let Ok(Budgets { request_bytes, shared_response_bytes, _client_permit }) = self.budgets_for(&caller) else {
+            // Make idle clients disconnect, so that this client finds a place when it tries again.
+            self.crowded.notify_waiters();
+            return self.log_refusal(address, "too many clients are connected");
         };
 
         let (queue, mut frames) = mpsc::channel(CALLS_MAX);
-        let shared_budget = node.is_none().then(|| self.client_response_bytes.clone());
-        let responses = Responses::new(queue, shared_budget);
-
-        // `read_requests` gets a copy of the certificate, to record in the ledger that the certificate is in use.
-        let unrecorded = certificate.clone();
+        let responses = Responses::new(queue, shared_response_bytes);
+        let unrecorded_certificate = certificate.clone();
+        let connection = Connection { caller, unrecorded_certificate, request_bytes, responses, disconnected };
         let ended = tokio::select! {
-            ended = self.read_requests(read, &caller, unrecorded, request_bytes, responses, disconnected) => ended,
+            ended = self.read_requests(read, connection) => ended,
             ended = write_frames(&mut write, &mut frames, WriteDeadline::MinimumRate) => ended,
             why = tls::no_longer_accepted(certificate) => {
                 return self.log_refusal(address, &format!("the caller is no longer accepted: {why}"));
@@ -268,22 +281,24 @@ impl<H: Handler> Server<H> {
         }
     }
 
+    /// A peer gets a budget of its own. A client counts against the number of clients, and shares their budgets.
+    fn budgets_for(&self, caller: &Caller) -> std::result::Result<Budgets, TooManyClients> {
+        if caller.node.is_some() {
+            let request_bytes = Arc::new(Semaphore::new(PEER_BYTES_MAX));
+            return Ok(Budgets { request_bytes, shared_response_bytes: None, _client_permit: None });
+        }
+        let client_permit = self.clients.clone().try_acquire_owned().map_err(|_| TooManyClients)?;
+        Ok(Budgets {
+            request_bytes: self.client_bytes.clone(),
+            shared_response_bytes: Some(self.client_response_bytes.clone()),
+            _client_permit: Some(client_permit),
+        })
+    }
+
     /// Read the requests of one connection, and start a task for each. Ends without an error if the caller closes the
     /// connection, or is a client that stays idle.
-    ///
-    /// The ledger records which certificates are in use. `unrecorded` is the caller's certificate, until the first
-    /// request that counts as a use. `request_bytes` is the budget for this caller's requests. `disconnected` is
-    /// cancelled when the connection has ended.
-    async fn read_requests(
-        &self,
-        read: impl AsyncRead + Unpin,
-        caller: &Caller,
-        mut unrecorded: Option<PeerCertificate>,
-        request_bytes: Arc<Semaphore>,
-        responses: Responses,
-        disconnected: CancellationToken,
-    ) -> Result<()> {
-        let is_peer = caller.node.is_some();
+    async fn read_requests(&self, read: impl AsyncRead + Unpin, mut connection: Connection) -> Result<()> {
+        let is_peer = connection.caller.node.is_some();
         let buffer_bytes = if is_peer { PEER_BUFFER_BYTES } else { CLIENT_BUFFER_BYTES };
         let mut read = BufReader::with_capacity(buffer_bytes, read);
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
@@ -293,11 +308,12 @@ impl<H: Handler> Server<H> {
             let prelude = tokio::select! {
                 biased;
                 prelude = frame::read_prelude(&mut read) => prelude?,
-                () = self.idle_timeout(&calls), if !is_peer => None,
+                () = self.idle_timeout(&calls), if !is_peer => return Ok(()),
             };
             let Some(prelude) = prelude else { return Ok(()) };
             let call_permit = permits(calls.clone(), 1).await?;
-            let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
+            let (frame, bytes_permit) =
+                self.read_request(&mut read, prelude, &connection.caller, &connection.request_bytes).await?;
 
             // A calling peer checks the admission of this node too, after it has got the response to its handshake. If
             // it rejects this node, it sends the rejection as a request. That ends the connection.
@@ -313,23 +329,13 @@ impl<H: Handler> Server<H> {
             if frame.message.kind == KIND_LEDGER
                 && let Some(keys) = &self.own.keys
             {
-                let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
-                // The largest response has the whole ledger.
-                let expected_bytes = keys.ledger().bytes();
-                let respond = responses.clone().send(call, expected_bytes, response);
-                self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
+                self.spawn_ledger_request(&connection, call, frame.message, keys);
                 continue;
             }
 
-            if let Some(certificate) = &unrecorded
-                && self.handler.is_use_of_key(&frame.message)
-            {
-                certificate.record_use();
-                unrecorded = None;
-            }
-
+            self.record_first_use(&mut connection, &frame.message);
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
-            self.spawn_request(caller, call, frame.message, &responses, &disconnected);
+            self.spawn_request(&connection, call, frame.message);
             if is_large {
                 // A mount with write-behind sends several numbered entries at once. One that overtakes another is
                 // refused, and must be sent again. But tokio runs the newest task first. So let the task of this
@@ -339,15 +345,29 @@ impl<H: Handler> Server<H> {
         }
     }
 
+    /// Record in the ledger that the caller's certificate is in use, if this is the first request that counts as a use.
+    fn record_first_use(&self, connection: &mut Connection, request: &Message) {
+        if let Some(certificate) = &connection.unrecorded_certificate
+            && self.handler.is_use_of_key(request)
+        {
+            certificate.record_use();
+            connection.unrecorded_certificate = None;
+        }
+    }
+
+    /// Start the task that executes a request about the ledger, and queues the response.
+    fn spawn_ledger_request(&self, connection: &Connection, call: CallInProgress, request: Message, keys: &Keys) {
+        let Connection { caller, responses, disconnected, .. } = connection;
+        let response = gossip::respond(keys.clone(), caller.clone(), request);
+        // The largest response has the whole ledger.
+        let expected_bytes = keys.ledger().bytes();
+        let respond = responses.clone().send(call, expected_bytes, response);
+        self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
+    }
+
     /// Pass a request to the handler, and start the task that awaits the response and queues it.
-    fn spawn_request(
-        &self,
-        caller: &Caller,
-        call: CallInProgress,
-        request: Message,
-        responses: &Responses,
-        disconnected: &CancellationToken,
-    ) {
+    fn spawn_request(&self, connection: &Connection, call: CallInProgress, request: Message) {
+        let Connection { caller, responses, disconnected, .. } = connection;
         let expected_bytes = self.handler.answer_bytes(&request);
         // A peer was admitted in its handshake, but may have been rejected since. So each request checks again.
         let admitted = match caller.node {

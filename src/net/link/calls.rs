@@ -19,17 +19,27 @@ use crate::message::{KIND_REFUSED, KIND_REJECTED, Message, NetError};
 
 /// The calls of one connection that wait for their responses.
 pub(super) struct PendingCalls {
-    /// Where to deliver each response, by call number. `Err`: the connection was lost, for this reason.
-    pub(super) calls: Mutex<Result<HashMap<u64, oneshot::Sender<Message>>, String>>,
+    state: Mutex<State>,
+}
+
+enum State {
+    /// Where to deliver each response, by call number.
+    Connected(HashMap<u64, oneshot::Sender<Message>>),
+    /// The connection was lost, and all calls have ended.
+    Lost { why: String },
 }
 
 impl PendingCalls {
+    pub(super) fn new() -> PendingCalls {
+        PendingCalls { state: Mutex::new(State::Connected(HashMap::new())) }
+    }
+
     /// Register a call, and return the receiver of its response. `Err`: why the connection was lost.
     pub(super) fn add(&self, call: u64) -> Result<oneshot::Receiver<Message>, String> {
         let (sender, receiver) = oneshot::channel();
-        match &mut *self.calls.lock() {
-            Ok(calls) => calls.insert(call, sender),
-            Err(why) => return Err(why.clone()),
+        match &mut *self.state.lock() {
+            State::Connected(calls) => calls.insert(call, sender),
+            State::Lost { why } => return Err(why.clone()),
         };
         Ok(receiver)
     }
@@ -45,22 +55,25 @@ impl PendingCalls {
 
     /// Forget a call, and return the sender of its response if the call was still registered.
     fn remove(&self, call: u64) -> Option<oneshot::Sender<Message>> {
-        match &mut *self.calls.lock() {
-            Ok(calls) => calls.remove(&call),
-            Err(_) => None,
+        match &mut *self.state.lock() {
+            State::Connected(calls) => calls.remove(&call),
+            State::Lost { .. } => None,
         }
     }
 
     /// End all calls, because the connection was lost.
     pub(super) fn fail(&self, why: String) {
         // Dropping the senders wakes their callers. That happens after the lock is released.
-        let calls = std::mem::replace(&mut *self.calls.lock(), Err(why));
+        let calls = std::mem::replace(&mut *self.state.lock(), State::Lost { why });
         drop(calls);
     }
 
     /// Why the connection was lost.
     fn failure(&self) -> String {
-        self.calls.lock().as_ref().err().cloned().unwrap_or_else(|| "closed".into())
+        match &*self.state.lock() {
+            State::Lost { why } => why.clone(),
+            State::Connected(_) => "closed".into(),
+        }
     }
 }
 
@@ -87,11 +100,8 @@ impl QueuedCall {
         let why = match message.kind {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {
-                // The header holds the encoded rejection. `report_rejection` decodes it, passes it to the closure, and
-                // returns an error with the rejection's reason.
-                let notify_admission = |rejection| handshake::notify(self.admission.as_deref(), rejection);
-                let error = handshake::report_rejection(&message.header, notify_admission);
-                error.to_string()
+                let report = |rejection| handshake::report_expulsion(self.admission.as_deref(), rejection);
+                handshake::report_rejection(&message.header, report).to_string()
             }
             _ => return Ok(message),
         };

@@ -49,8 +49,7 @@ impl LinkState {
                 return Err(why);
             }
         }
-        // After a success, the next refused handshake starts with the shortest pause again.
-        self.failures.lock().refused_handshakes = 0;
+        self.reset_pause();
         Ok(guard)
     }
 

@@ -6,8 +6,6 @@
 //! The two directions end together. For example, the server closes the socket, so a read fails. The task then stops the
 //! writer, and fails all calls that still wait, with the error of that read as the reason.
 
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::mpsc;
@@ -41,7 +39,7 @@ impl Connection {
     /// server's `certificate` is no longer accepted, as after a revocation. An unencrypted connection has `None`.
     pub(super) fn run(Wire { read, write }: Wire, certificate: Option<PeerCertificate>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-        let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
+        let pending = Arc::new(PendingCalls::new());
         let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));
 
         let task_pending = pending.clone();

@@ -20,14 +20,14 @@ impl LinkState {
     pub(super) async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
         let broken = |why: String| NetError::Broken { address: self.address, why };
 
-        // Wait for the earlier calls to be queued. Fail if a connection attempt has failed during that wait, or if
-        // attempts are paused. Then wait for space among the bytes in flight.
-        let failures_before = self.failures.lock().count;
+        // Wait for the earlier calls to be queued, and then for space among the bytes in flight.
+        let failures_before = self.failures_so_far();
         let mut guard = self.connection.clone().lock_owned().await;
-        self.check_failures(failures_before)?;
+        self.check_may_connect(failures_before)?;
         let permit = self.in_flight.clone().acquire_many_owned(bytes).await.map_err(|e| broken(e.to_string()))?;
 
-        if guard.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
+        let is_connected = guard.as_ref().is_some_and(|connection| !connection.queue.is_closed());
+        if !is_connected {
             // Connect in a separate task, which takes the lock and gives it back. So the attempt continues if this call
             // times out. Otherwise calls whose deadline is shorter than the time to connect would never get a
             // connection.

@@ -55,29 +55,38 @@ pub(super) struct LinkState {
 #[derive(Default)]
 pub(super) struct Failures {
     /// The number of all failed attempts of this link.
-    pub(super) count: u64,
+    count: u64,
     /// The error of the last failed attempt.
     last: Option<NetError>,
     /// Refused handshakes in a row.
-    pub(super) refused_handshakes: u32,
+    refused_handshakes: u32,
     /// No new attempt before this time.
     retry_at: Option<Instant>,
 }
 
+/// How many attempts had failed when a call began to wait for the lock of [`LinkState::connection`].
+pub(super) struct FailuresBefore(u64);
+
 impl LinkState {
-    /// Returns the error of the last connection attempt, if this call should not make an attempt of its own. There are
-    /// two such cases:
-    ///
-    /// * The pause after a refused handshake has not ended.
-    /// * An attempt has failed while this call waited for the lock of `connection`. If each waiting call made its own
-    ///   attempt, they would time out one after the other. `count_before` is [`Failures::count`] from before that wait.
-    pub(super) fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
+    pub(super) fn failures_so_far(&self) -> FailuresBefore {
+        FailuresBefore(self.failures.lock().count)
+    }
+
+    /// Fail with the error of the last connection attempt, if this call should not make an attempt of its own.
+    pub(super) fn check_may_connect(&self, before: FailuresBefore) -> Result<(), NetError> {
         let failures = self.failures.lock();
-        let must_pause = failures.retry_at.is_some_and(|at| Instant::now() < at);
+        let is_paused = failures.retry_at.is_some_and(|at| Instant::now() < at);
+        // If each waiting call made its own attempt, they would time out one after the other.
+        let has_failed_during_wait = failures.count != before.0;
         match &failures.last {
-            Some(why) if failures.count != count_before || must_pause => Err(why.clone()),
+            Some(why) if has_failed_during_wait || is_paused => Err(why.clone()),
             _ => Ok(()),
         }
+    }
+
+    /// After a successful attempt: let the next refused handshake start with the shortest pause again.
+    pub(super) fn reset_pause(&self) {
+        self.failures.lock().refused_handshakes = 0;
     }
 
     /// Remember a failed connection attempt. After a refused handshake, start a pause.
