@@ -48,6 +48,22 @@ pub enum SparseMap {
     BeforeData,
 }
 
+/// What the headers alone tell about the kind of a member.
+pub enum HeaderKind {
+    /// The caller must first read the file's [map](SparseMap), and then call [`Headers::content`].
+    RegularFile,
+    Other(MemberKind),
+}
+
+/// What to do with a directory's list of its names, by which a restore finds the names that were deleted.
+#[derive(Clone, Copy)]
+pub enum Listings {
+    /// For an incremental backup of keelfs.
+    Decode,
+    /// For all other archives.
+    Ignore,
+}
+
 impl Headers<'_> {
     /// The value of the record with this key. An empty value counts as none.
     pub fn value(&self, key: &str) -> Option<&[u8]> {
@@ -155,15 +171,13 @@ impl Headers<'_> {
         }
     }
 
-    /// The kind of the member. `None`: it is a regular file, for which the caller must first read the map, and then
-    /// call [`Headers::content`].
-    ///
-    /// `is_increment` says that the archive is an incremental backup of keelfs. Only there does a directory's list of
-    /// names count, by which a restore finds the names that were deleted.
-    pub fn kind_unless_file(&self, is_increment: bool) -> Result<Option<MemberKind>> {
+    /// The kind of the member.
+    pub fn kind(&self, listings: Listings) -> Result<HeaderKind> {
         let kind = match self.header.flag() {
             _ if self.is_old_directory() => MemberKind::Directory { names: None },
-            flag::OLD_FILE | flag::FILE | flag::CONTIGUOUS_FILE | flag::GNU_SPARSE => return Ok(None),
+            flag::OLD_FILE | flag::FILE | flag::CONTIGUOUS_FILE | flag::GNU_SPARSE => {
+                return Ok(HeaderKind::RegularFile);
+            }
             flag::HARD_LINK => {
                 let to = checked_path(self.link_target());
                 MemberKind::Link { to: to.map_err(|why| format!("it is a link to a name of which {why}"))? }
@@ -178,14 +192,17 @@ impl Headers<'_> {
             flag::CHAR_DEVICE => MemberKind::CharDevice { rdev: self.device()? },
             flag::BLOCK_DEVICE => MemberKind::BlockDevice { rdev: self.device()? },
             flag::DIRECTORY | flag::GNU_DUMPDIR => {
-                let listing = if is_increment { self.value("GNU.dumpdir") } else { None };
+                let listing = match listings {
+                    Listings::Decode => self.value("GNU.dumpdir"),
+                    Listings::Ignore => None,
+                };
                 MemberKind::Directory { names: listing.map(decode_names).transpose()? }
             }
             flag::FIFO => MemberKind::Fifo,
             flag::GNU_CONTINUATION => return Err("it continues another volume; extract all volumes with tar".into()),
             other => return Err(format!("its type '{}' is unknown", other.escape_ascii())),
         };
-        Ok(Some(kind))
+        Ok(HeaderKind::Other(kind))
     }
 
     fn device(&self) -> Result<u32> {

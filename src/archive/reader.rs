@@ -25,7 +25,7 @@ use super::compression;
 use super::error::ReadError::{self, Truncated};
 use super::flag;
 use super::header::{self, BLOCK_BYTES, Header, before_nul};
-use super::member::{Headers, SparseMap};
+use super::member::{HeaderKind, Headers, Listings, SparseMap};
 use super::record::{self, PaxRecord, number};
 use super::types::{DAMAGED, END, End, FORMAT, Member, MemberKind, START, Segment, Start};
 use bytes::Bytes;
@@ -88,6 +88,29 @@ pub struct Reader {
     unread_data: VecDeque<Segment>,
 }
 
+/// What the headers before a member's own header add to it.
+#[derive(Default)]
+struct Extensions {
+    /// The encoded records.
+    records: Vec<u8>,
+    long_name: Option<Vec<u8>>,
+    long_link: Option<Vec<u8>>,
+}
+
+impl Extensions {
+    fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.long_name.is_none() && self.long_link.is_none()
+    }
+}
+
+/// What follows the data of a member.
+enum Next {
+    /// Another member, with its own header.
+    Member(Header, Extensions),
+    /// The block at which the members end.
+    End(Header),
+}
+
 impl Reader {
     /// Begin to read an archive, which may be compressed.
     pub fn open(input: Box<dyn Read + Send>) -> Result<Reader, String> {
@@ -116,7 +139,7 @@ impl Reader {
 
         reader.hash.update(&header.0);
         let records = reader.read_extension(&header)?;
-        reader.keep_globals(&records)?;
+        reader.apply_globals(&records)?;
         reader.start = comment(&records, START)?;
         match reader.start {
             Some(Start { format, .. }) if format > FORMAT => {
@@ -136,19 +159,30 @@ impl Reader {
             return Ok(Some(data));
         }
 
-        // Collect the headers that describe the next member, until its own header comes.
-        let mut records = Vec::new();
-        let mut long_name = None;
-        let mut long_link = None;
+        match self.read_headers()? {
+            Next::Member(header, Extensions { records, long_name, long_link }) => {
+                let globals = self.globals.clone();
+                let global_records = globals.iter().map(|(key, value)| PaxRecord { key, value });
+                let own_records = record::decode(&records).ok_or(DAMAGED)?;
+                let records = global_records.chain(own_records).collect();
+                let headers = Headers { header: &header, records, long_name, long_link };
+                self.read_member(&headers).map(Some).map_err(|why| name_member(&headers.name(), why))
+            }
+            Next::End(block) => {
+                self.read_end(block)?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Read headers until a member's own header comes, or the members end.
+    fn read_headers(&mut self) -> Result<Next> {
+        let mut extensions = Extensions::default();
         loop {
             let header = self.read_header()?;
             if self.ends_members(&header) {
-                let is_within_member = !records.is_empty() || long_name.is_some() || long_link.is_some();
-                if is_within_member {
-                    return Err(DAMAGED.into());
-                }
-                self.read_end(header)?;
-                return Ok(None);
+                // Extensions must be followed by their member.
+                return if extensions.is_empty() { Ok(Next::End(header)) } else { Err(DAMAGED.into()) };
             }
             if !header.is_intact() {
                 let position = self.bytes_read - BLOCK_BYTES as u64;
@@ -157,24 +191,21 @@ impl Reader {
 
             self.hash.update(&header.0);
             match header.flag() {
-                flag::EXTENDED | flag::SOLARIS_EXTENDED => records = self.read_extension(&header)?,
-                flag::GNU_LONG_NAME => long_name = Some(before_nul(&self.read_extension(&header)?).to_vec()),
-                flag::GNU_LONG_LINK => long_link = Some(before_nul(&self.read_extension(&header)?).to_vec()),
+                flag::EXTENDED | flag::SOLARIS_EXTENDED => extensions.records = self.read_extension(&header)?,
+                flag::GNU_LONG_NAME => extensions.long_name = Some(self.read_long_name(&header)?),
+                flag::GNU_LONG_LINK => extensions.long_link = Some(self.read_long_name(&header)?),
                 flag::GLOBAL => self.read_globals(&header)?,
                 // The label of the archive is skipped.
                 flag::GNU_LABEL => {
                     self.read_extension(&header)?;
                 }
-                _ => {
-                    let globals = self.globals.clone();
-                    let global_records = globals.iter().map(|(key, value)| PaxRecord { key, value });
-                    let own_records = record::decode(&records).ok_or(DAMAGED)?;
-                    let records = global_records.chain(own_records).collect();
-                    let headers = Headers { header: &header, records, long_name, long_link };
-                    return self.read_member(&headers).map(Some).map_err(|why| name_member(&headers.name(), why));
-                }
+                _ => return Ok(Next::Member(header, extensions)),
             }
         }
+    }
+
+    fn read_long_name(&mut self, header: &Header) -> Result<Vec<u8>> {
+        Ok(before_nul(&self.read_extension(header)?).to_vec())
     }
 
     /// Whether the members end at this block. There are two such blocks:
@@ -188,11 +219,11 @@ impl Reader {
 
     fn read_globals(&mut self, header: &Header) -> Result<()> {
         let records = self.read_extension(header)?;
-        self.keep_globals(&records)
+        self.apply_globals(&records)
     }
 
     /// Remember those records of a global header that apply to the later members.
-    fn keep_globals(&mut self, records: &[u8]) -> Result<()> {
+    fn apply_globals(&mut self, records: &[u8]) -> Result<()> {
         // A backup whose start is damaged looks like the archive of another program, and its checksum would go
         // unchecked. Only its end gives it away. The end of a recognized backup goes to `verify_checksum`, never to
         // this function, so an end among these records proves such damage.
@@ -212,36 +243,27 @@ impl Reader {
     fn read_member(&mut self, headers: &Headers) -> Result<Item> {
         self.members_read += 1;
         let mut stored_bytes = headers.stored_bytes()?;
-        let Some(kind) = headers.kind_unless_file(self.is_increment())? else {
-            return self.read_file(headers, stored_bytes);
+        let listings = if self.is_increment() { Listings::Decode } else { Listings::Ignore };
+        let kind = match headers.kind(listings)? {
+            HeaderKind::RegularFile => return self.read_file(headers, stored_bytes),
+            HeaderKind::Other(kind) => kind,
         };
         // Only archives of other programs are checked. An increment of keelfs lacks the unchanged files too, but it is
         // restored on top of the earlier backups, which have these files.
         if self.needs_all_files && !self.is_backup() {
-            self.refuse_gnu_increment(headers, &mut stored_bytes)?;
+            let data = self.read_gnu_listing(headers.header, stored_bytes)?;
+            stored_bytes -= data.len() as u64;
+            refuse_gnu_increment(headers.value("GNU.dumpdir").unwrap_or(&data))?;
         }
         self.skip(stored_bytes)?;
         Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None))
     }
 
-    /// Fail if this member is a directory in an incremental archive of GNU tar, and the archive lacks one of its files.
-    ///
-    /// Such a directory lists its names, in a record or in the member's data. The letter `N` before a name marks a file
-    /// that the archive lacks. Of a list in the data, only the first [`RECORDS_BYTES_MAX`] bytes are read and checked.
-    /// The bytes that are read of the data are subtracted from `stored_bytes`.
-    fn refuse_gnu_increment(&mut self, headers: &Headers, stored_bytes: &mut u64) -> Result<()> {
-        let is_in_data = headers.header.flag() == flag::GNU_DUMPDIR;
-        let length = if is_in_data { RECORDS_BYTES_MAX.min(*stored_bytes) } else { 0 };
-        let data = self.read_exactly(length)?;
-        *stored_bytes -= length;
-
-        let listing = headers.value("GNU.dumpdir").unwrap_or(&data);
-        if listing.split(|byte| *byte == 0).any(|name| name.starts_with(b"N")) {
-            return Err("it lists files that the archive lacks, and these would be deleted; \
-                        extract GNU tar's incremental backups with tar"
-                .into());
-        }
-        Ok(())
+    /// A directory in an incremental archive of GNU tar lists its names, in a record or in the member's data. Read a
+    /// list in the data, but at most [`RECORDS_BYTES_MAX`] bytes of it. Empty for any other member.
+    fn read_gnu_listing(&mut self, header: &Header, stored_bytes: u64) -> Result<Vec<u8>> {
+        let length = if header.flag() == flag::GNU_DUMPDIR { RECORDS_BYTES_MAX.min(stored_bytes) } else { 0 };
+        self.read_exactly(length)
     }
 
     /// Make the item for a regular file. A small file without holes is read completely. Of any other file, only the map
@@ -371,21 +393,30 @@ impl Reader {
         if self.members_read == 0 {
             return Err("it contains no files".into());
         }
-        let mut awaits_checksum = self.is_backup();
-        let mut block = first.0.to_vec();
+        let mut after_zeros = self.skip_zero_blocks(first.0.to_vec())?;
+        if self.is_backup() {
+            let block = after_zeros.ok_or(Truncated)?;
+            self.verify_checksum(&Header(block.as_slice().try_into().map_err(|_| Truncated)?))?;
+            let next = self.read_at_most(BLOCK_BYTES as u64)?;
+            after_zeros = self.skip_zero_blocks(next)?;
+        }
+        match after_zeros {
+            Some(trailing) => Err(self.trailing_error(&trailing)),
+            None => Ok(()),
+        }
+    }
+
+    /// Skip blocks of zeros, beginning with `block`, and add them to the checksum. Returns the first other block,
+    /// unless the input ends first.
+    fn skip_zero_blocks(&mut self, mut block: Vec<u8>) -> Result<Option<Vec<u8>>> {
         while !block.is_empty() {
-            if block.iter().all(|byte| *byte == 0) {
-                self.hash.update(&block);
-            } else if awaits_checksum {
-                let header = Header(block.as_slice().try_into().map_err(|_| Truncated)?);
-                self.verify_checksum(&header)?;
-                awaits_checksum = false;
-            } else {
-                return Err(self.trailing_error(&block));
+            if block.iter().any(|byte| *byte != 0) {
+                return Ok(Some(block));
             }
+            self.hash.update(&block);
             block = self.read_at_most(BLOCK_BYTES as u64)?;
         }
-        if awaits_checksum { Err(Truncated) } else { Ok(()) }
+        Ok(None)
     }
 
     /// Read the end of a backup, whose header this is, and compare its checksum and its count of members with what was
@@ -483,6 +514,16 @@ impl Reader {
         self.bytes_read += bytes.len() as u64;
         Ok(bytes)
     }
+}
+
+/// Fail if this list of a directory's names has a file that the archive lacks, which GNU tar marks with an `N`.
+fn refuse_gnu_increment(listing: &[u8]) -> Result<()> {
+    if listing.split(|byte| *byte == 0).any(|name| name.starts_with(b"N")) {
+        return Err("it lists files that the archive lacks, and these would be deleted; \
+                    extract GNU tar's incremental backups with tar"
+            .into());
+    }
+    Ok(())
 }
 
 /// The first `length` bytes of a segment were read. Put what is left of the segment in front of the unread ones.

@@ -176,30 +176,38 @@ impl Encoded {
         let stored_ranges = content.blocks();
         let stored_bytes: u64 = stored_ranges.iter().map(|range| range.length).sum();
         if stored_bytes < content.size {
-            self.map = encode_map(&stored_ranges, content.size);
-            self.add("GNU.sparse.major", "1");
-            self.add("GNU.sparse.minor", "0");
-            // A program that does not know this sparse format extracts the map and the data as one file. That garbled
-            // file should not get the real name, so the header has a placeholder, and a record has the real name. But
-            // only ASCII may go into that record (see `set_text`), so any other name stays in the header.
-            if name.is_ascii() {
-                let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
-                self.add("GNU.sparse.name", real_name);
-            }
-            self.add("GNU.sparse.realsize", content.size.to_string());
+            self.set_sparse_map(&stored_ranges, content.size, name);
         }
-
-        // The stored ranges may include zeros from holes: data at the bytes 600..700 is stored as 512..1024. A comment
-        // then lists the exact ranges of the data, so that keelfs can restore the same holes. If the comment would be
-        // too long, it is left out, and these zeros are restored as data.
+        // The stored ranges may include zeros from holes: data at the bytes 600..700 is stored as 512..1024.
         if let Some(exact_ranges) = content.segments.as_ref().filter(|exact| **exact != stored_ranges) {
-            let pairs: Vec<_> = exact_ranges.iter().map(|range| format!("{},{}", range.offset, range.length)).collect();
-            let comment = format!("{PIECES}{}", pairs.join(","));
-            if comment.len() <= PIECES_BYTES_MAX {
-                self.add("comment", comment);
-            }
+            self.add_exact_ranges(exact_ranges);
         }
         self.set_number_or_record(header::SIZE, "size", self.map.len() as u64 + stored_bytes);
+    }
+
+    /// Mark a file of this size as one with holes, of which only these ranges are stored.
+    fn set_sparse_map(&mut self, stored_ranges: &[Segment], size: u64, name: &mut Vec<u8>) {
+        self.map = encode_map(stored_ranges, size);
+        self.add("GNU.sparse.major", "1");
+        self.add("GNU.sparse.minor", "0");
+        // A program that does not know this sparse format extracts the map and the data as one file. That garbled file
+        // should not get the real name, so the header has a placeholder, and a record has the real name. But only ASCII
+        // may go into that record (see `set_text`), so any other name stays in the header.
+        if name.is_ascii() {
+            let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
+            self.add("GNU.sparse.name", real_name);
+        }
+        self.add("GNU.sparse.realsize", size.to_string());
+    }
+
+    /// List the exact ranges of a file's data in a comment, so that keelfs can restore the same holes. If the comment
+    /// would be too long, it is left out, and the stored zeros from holes are restored as data.
+    fn add_exact_ranges(&mut self, ranges: &[Segment]) {
+        let pairs: Vec<_> = ranges.iter().map(|range| format!("{},{}", range.offset, range.length)).collect();
+        let comment = format!("{PIECES}{}", pairs.join(","));
+        if comment.len() <= PIECES_BYTES_MAX {
+            self.add("comment", comment);
+        }
     }
 
     fn set_attributes(&mut self, member: &Member) {
