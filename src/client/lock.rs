@@ -49,23 +49,25 @@ const OWNER: LockOwner = LockOwner::Flock(0);
 const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 /// The time limits of successive tries to renew a session. The first ones are short, so that the client soon moves on
 /// from a node that does not answer. After the last one, the list begins again.
-const TRY_TIMES: [Duration; 4] =
+const RENEWAL_TIMEOUTS: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 /// The pause after a failed try of a renewal.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a waiter checks that it still reaches the cluster.
-const REACHED_EVERY: Duration = Duration::from_secs(5);
+const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often [`Lock::lost`] reads the clock. One long timer would not do, because timers stand still while the machine
 /// is suspended.
 const CLOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a waiter that has lost its place in the queue asks again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often a holder checks whether its lock is displaced.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most time that the holder of a displaced lock has to stop.
 const DISPLACED_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long [`Lock::refuse_late_changes`] waits for the cluster.
 const BARRIER_TIME: Duration = Duration::from_secs(5);
+/// The earliest time since the boot, which has always passed.
+const ALREADY_PASSED: Duration = Duration::ZERO;
 
 /// How to lock. By default the lock is exclusive, and is waited for without a limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -109,8 +111,8 @@ pub struct Lock {
     /// Keeps the inode if it loses its name. Otherwise the cluster would delete the inode with its queue of waiters,
     /// who would at once lock a new file at the path while this holder still runs.
     _in_use: InUse,
-    /// Runs [`LockSession::keep_checking`].
-    _checking: AbortOnDropHandle<()>,
+    /// Runs [`LockSession::watch_path`].
+    _watching: AbortOnDropHandle<()>,
 }
 
 /// The session of a lock, which the lock shares with its background tasks. Its points in time count from the boot.
@@ -118,13 +120,76 @@ struct LockSession {
     client: Client,
     sender: Sender,
     ttl: Duration,
-    /// When the holder must have stopped, unless the session is renewed. It is zero, and so in the past, before the
-    /// first renewal and after the session has ended.
+    /// When the holder must have stopped, unless the session is renewed. [`ALREADY_PASSED`] before the first renewal
+    /// and after the session has ended.
     stop_by: Mutex<Duration>,
-    /// When the holder must have stopped because the lock is displaced. `None`: no displacement has been noticed.
-    displaced_stop_by: Mutex<Option<Duration>>,
+    locked_file: Mutex<LockedFile>,
     /// The published files, with their contents.
     published: Mutex<BTreeMap<PathBuf, Bytes>>,
+}
+
+/// Whether the path still leads to the locked file, as far as the holder has noticed.
+#[derive(Clone, Copy)]
+enum LockedFile {
+    InPlace,
+    Displaced { stop_by: Duration },
+}
+
+/// One call of [`Client::lock`], which may take several attempts.
+struct LockCall<'a> {
+    path: &'a TreePath,
+    options: LockOptions,
+    ttl: Duration,
+    wait: WaitLimit,
+    /// Whether the cluster has put any attempt so far into the queue of waiters.
+    has_queued: bool,
+}
+
+/// How long a caller waits for a lock that somebody else holds.
+#[derive(Clone, Copy)]
+enum WaitLimit {
+    Unlimited,
+    Until(Instant),
+}
+
+/// Why one attempt has not got the lock.
+enum AttemptError {
+    /// Somebody has created, removed or replaced the file at the path meanwhile.
+    FileChanged,
+    Failed(Error),
+}
+
+impl LockCall<'_> {
+    /// A caller that has begun to wait goes on waiting through any outage of the cluster, up to its limit.
+    fn outlasts_outages(&self) -> bool {
+        self.has_queued && self.wait.has_time_left()
+    }
+}
+
+impl WaitLimit {
+    /// A wait that is too long for an `Instant` is unlimited too.
+    fn from_now(wait: Option<Duration>) -> WaitLimit {
+        wait.and_then(|wait| Instant::now().checked_add(wait)).map_or(WaitLimit::Unlimited, WaitLimit::Until)
+    }
+
+    fn has_time_left(self) -> bool {
+        match self {
+            WaitLimit::Unlimited => true,
+            WaitLimit::Until(until) => Instant::now() < until,
+        }
+    }
+}
+
+impl From<Error> for AttemptError {
+    fn from(error: Error) -> AttemptError {
+        AttemptError::Failed(error)
+    }
+}
+
+impl From<Failure> for AttemptError {
+    fn from(failure: Failure) -> AttemptError {
+        AttemptError::Failed(failure.into())
+    }
 }
 
 /// Owns the task that renews a session. Dropping it aborts that task, and ends the session.
@@ -183,36 +248,27 @@ impl Client {
             return Err(Error::new(ErrorKind::InvalidInput, "the ttl of a lock must be from 2 seconds to an hour"));
         }
 
-        // `None`: wait without a limit. A wait that is too long for an `Instant` is unlimited too.
-        let until = options.wait.and_then(|wait| Instant::now().checked_add(wait));
-        let mut has_queued = false;
+        let mut call = LockCall { path, options, ttl, wait: WaitLimit::from_now(options.wait), has_queued: false };
         loop {
-            match self.try_lock(path, options, ttl, until, &mut has_queued).await {
-                Ok(Some(lock)) => return Ok(lock),
-                // The file was created, removed or replaced during the attempt.
-                Ok(None) => {}
-                // A caller that has begun to wait goes on waiting through any outage of the cluster.
-                Err(error) if has_queued && may_wait(until) && is_transient(&error) => sleep(RETRY_PAUSE).await,
-                Err(error) if error.kind() == ErrorKind::LockBusy => {
+            let error = match self.attempt_lock(&mut call).await {
+                Ok(lock) => return Ok(lock),
+                Err(AttemptError::FileChanged) => continue,
+                Err(AttemptError::Failed(error)) => error,
+            };
+            match error.kind() {
+                ErrorKind::Unavailable | ErrorKind::Unknown if call.outlasts_outages() => sleep(RETRY_PAUSE).await,
+                ErrorKind::LockBusy => {
                     return Err(Error::new(ErrorKind::LockBusy, "somebody else holds it; `keelfs locks` shows who"));
                 }
-                Err(error) => return Err(error),
+                _ => return Err(error),
             }
         }
     }
 
-    /// Make one attempt to lock, in a new session. `until` limits the wait for the lock. `has_queued` is set if the
-    /// request has had to wait.
-    ///
-    /// `None`: the file at the path was created, removed or replaced meanwhile, so the caller must try again.
-    async fn try_lock(
-        &self,
-        path: &TreePath,
-        options: LockOptions,
-        ttl: Duration,
-        until: Option<Instant>,
-        has_queued: &mut bool,
-    ) -> Result<Option<Lock>> {
+    /// Make one attempt to lock, in a new session.
+    async fn attempt_lock(&self, call: &mut LockCall<'_>) -> Result<Lock, AttemptError> {
+        let LockCall { path, options, ttl, .. } = *call;
+
         // Open the session. On each early return, dropping the renewer ends the session, and so withdraws the request.
         let session = Arc::new(LockSession::open(self.sibling(), ttl).await?);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(session.clone().keep_renewing()));
@@ -220,43 +276,26 @@ impl Client {
         let set_lifetime = Command::SetLifetime { ns: ttl.as_nanos() as u64 };
         session.submit(set_lifetime, self.deadline()).await.map_err(lock_error)?;
 
-        // Find the inode, and keep it open.
-        let found = if options.is_of_root { Some(Ino::ROOT) } else { session.client.find_or_create(path).await? };
-        let Some(ino) = found else { return Ok(None) };
-        let Some(_in_use) = session.client.proxy.keep_open(ino) else { return Ok(None) };
-
-        // Request the lock. Its *generation* is the fencing token of the latest exclusive lock on the inode.
-        let mode = if options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
-        let wait = may_wait(until);
-        let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
-        let generation = match session.submit(request, self.deadline()).await {
-            Err(Failure::Refused(Refusal::NoSuchInode)) => return Ok(None),
-            Err(failure) => return Err(lock_error(failure)),
-            Ok(Reply::Locked { generation }) => generation,
-            // The only other reply is that the cluster has queued the request.
-            Ok(_) => {
-                *has_queued = true;
-                session.await_grant_until(ino, until).await.map_err(lock_error)?
-            }
-        };
+        // Find the inode, keep it open, and lock it.
+        let ino = if options.is_of_root { Ino::ROOT } else { session.client.find_or_create(path).await? };
+        let _in_use = session.client.proxy.keep_open(ino).ok_or(AttemptError::FileChanged)?;
+        let generation = session.acquire(ino, call, self.deadline()).await?;
 
         // The former holder may have removed the file. Then this lock is displaced from the start.
-        let Some(file) = self.find(path).await?.filter(|file| file.ino == ino) else { return Ok(None) };
+        let file = self.find(path).await?.filter(|file| file.ino == ino).ok_or(AttemptError::FileChanged)?;
         // Renew the session once more, so that the holder begins with its whole time.
         session.submit(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(lock_error)?;
 
-        // The token of a shared lock must be at least that of the last exclusive lock on its path. The generation does
-        // not ensure that: if a new file has replaced the one that was locked, its generation is 0. But tokens and
-        // versions both follow the log index, so the new file's version is above the tokens of the replaced file.
-        let token = if options.is_shared { generation.max(file.version.0) } else { generation };
-        let _checking = AbortOnDropHandle::new(tokio::spawn(session.clone().keep_checking(path.clone(), ino)));
-        Ok(Some(Lock { session, ino, token, _renewer, _in_use, _checking }))
+        let token = if options.is_shared { shared_token(generation, &file) } else { generation };
+        let _watching = AbortOnDropHandle::new(tokio::spawn(session.clone().watch_path(path.clone(), ino)));
+        Ok(Lock { session, ino, token, _renewer, _in_use, _watching })
     }
 
-    /// The file at a path, or a new one. `None`: somebody else is creating or removing it.
-    async fn find_or_create(&self, path: &TreePath) -> Result<Option<Ino>> {
+    /// The file at a path, or a new one.
+    async fn find_or_create(&self, path: &TreePath) -> Result<Ino, AttemptError> {
         if let Some(file) = self.find(path).await? {
-            return check_is_file(&file).map(|()| Some(file.ino));
+            check_is_file(&file)?;
+            return Ok(file.ino);
         }
         let Location { parent, name } = self.locate(path).await?;
         let make = Command::Make { parent, name, node: NewNode::File, mode: 0o666, umask: self.umask };
@@ -269,8 +308,9 @@ impl Client {
             Ok(ino)
         };
         match made.await {
-            Err(Failure::Refused(Refusal::NameTaken | Refusal::NoSuchInode)) => Ok(None),
-            made => made.map(Some).map_err(lock_error),
+            Ok(ino) => Ok(ino),
+            Err(Failure::Refused(Refusal::NameTaken | Refusal::NoSuchInode)) => Err(AttemptError::FileChanged),
+            Err(failure) => Err(lock_error(failure).into()),
         }
     }
 }
@@ -283,8 +323,8 @@ impl LockSession {
             client,
             sender,
             ttl,
-            stop_by: Mutex::default(),
-            displaced_stop_by: Mutex::default(),
+            stop_by: Mutex::new(ALREADY_PASSED),
+            locked_file: Mutex::new(LockedFile::InPlace),
             published: Mutex::default(),
         })
     }
@@ -302,7 +342,7 @@ impl LockSession {
         let mut stop_by = self.stop_by.lock();
         match reply {
             Ok(_) => *stop_by = stop_by.max(sent + ttl * 5 / 6),
-            Err(Failure::Refused(Refusal::SessionEnded)) => *stop_by = Duration::ZERO,
+            Err(Failure::Refused(Refusal::SessionEnded)) => *stop_by = ALREADY_PASSED,
             Err(_) => {}
         }
         reply
@@ -312,7 +352,7 @@ impl LockSession {
     async fn keep_renewing(self: Arc<Self>) {
         loop {
             sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
-            for time_limit in TRY_TIMES.into_iter().cycle() {
+            for time_limit in RENEWAL_TIMEOUTS.into_iter().cycle() {
                 match self.submit(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time_limit).await {
                     Ok(_) => break,
                     Err(Failure::Refused(Refusal::SessionEnded)) => return,
@@ -324,9 +364,9 @@ impl LockSession {
 
     /// Check the path regularly until the lock is displaced, and then set the time by which the holder must stop. Each
     /// check that finds the locked file in place also restores the published files.
-    async fn keep_checking(self: Arc<Self>, path: TreePath, ino: Ino) {
+    async fn watch_path(self: Arc<Self>, path: TreePath, ino: Ino) {
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(PATH_CHECK_INTERVAL).await;
             match self.client.resolve(&path).await {
                 Ok(file) if file.ino == ino => self.publish_again().await,
                 Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => break,
@@ -336,7 +376,8 @@ impl LockSession {
         }
         // The holder gets a sixth of the lifetime to stop, as after a failed renewal, or less if the lifetime is long.
         // With so little time left, `Lock::is_lost` is true from now on.
-        *self.displaced_stop_by.lock() = Some(since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX));
+        let stop_by = since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX);
+        *self.locked_file.lock() = LockedFile::Displaced { stop_by };
     }
 
     /// Create the published files again that are missing, for example because a restore has replaced the content of
@@ -354,13 +395,30 @@ impl LockSession {
         }
     }
 
-    /// As [`LockSession::await_grant`], but fail with `LockConflict` at the time `until`, if there is one.
-    async fn await_grant_until(&self, ino: Ino, until: Option<Instant>) -> Result<u64, Failure> {
-        let Some(until) = until else { return self.await_grant(ino).await };
+    /// Request the lock, with this `deadline` for the reply, and then wait for it as long as the `call` allows. Returns
+    /// the lock's *generation*: the fencing token of the latest exclusive lock on the inode.
+    async fn acquire(&self, ino: Ino, call: &mut LockCall<'_>, deadline: Instant) -> Result<u64, AttemptError> {
+        let mode = if call.options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
+        let wait = call.wait.has_time_left();
+        let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
+        match self.submit(request, deadline).await {
+            Ok(Reply::Locked { generation }) => Ok(generation),
+            Ok(_queued) => {
+                call.has_queued = true;
+                Ok(self.await_grant_within(ino, call.wait).await.map_err(lock_error)?)
+            }
+            Err(Failure::Refused(Refusal::NoSuchInode)) => Err(AttemptError::FileChanged),
+            Err(failure) => Err(lock_error(failure).into()),
+        }
+    }
+
+    /// As [`LockSession::await_grant`], but fail with `LockConflict` when the limit is reached.
+    async fn await_grant_within(&self, ino: Ino, limit: WaitLimit) -> Result<u64, Failure> {
+        let WaitLimit::Until(until) = limit else { return self.await_grant(ino).await };
         timeout_at(until.into(), self.await_grant(ino)).await.unwrap_or(Err(Refusal::LockConflict.into()))
     }
 
-    /// Wait until the queued request is granted. Returns the generation of the lock, from which its token follows.
+    /// Wait until the queued request is granted. Returns the generation of the lock.
     async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
         let client = &self.client;
         let mut waiter = client.proxy.lock_waiter(self.sender.session, (ino, OWNER, WHOLE_FILE));
@@ -378,7 +436,7 @@ impl LockSession {
             }
             // Sleep until the request may have been granted. Wake up earlier now and then, so that the next query
             // notices if the cluster cannot be reached.
-            let _ = tokio::time::timeout(REACHED_EVERY, waiter.turn()).await;
+            let _ = tokio::time::timeout(REACHABILITY_CHECK_INTERVAL, waiter.turn()).await;
         }
     }
 }
@@ -446,12 +504,15 @@ impl Lock {
     /// When the holder must have stopped, as a time since the boot.
     pub(crate) fn deadline(&self) -> Duration {
         let of_session = *self.session.stop_by.lock();
-        self.session.displaced_stop_by.lock().map_or(of_session, |of_displacement| of_displacement.min(of_session))
+        match *self.session.locked_file.lock() {
+            LockedFile::InPlace => of_session,
+            LockedFile::Displaced { stop_by } => stop_by.min(of_session),
+        }
     }
 
     /// Whether the path no longer leads to the locked file.
     pub(crate) fn is_displaced(&self) -> bool {
-        self.session.displaced_stop_by.lock().is_some()
+        matches!(*self.session.locked_file.lock(), LockedFile::Displaced { .. })
     }
 
     /// A program that ran under this lock may have timed out on a change that is still on its way. That change must not
@@ -485,11 +546,10 @@ fn lock_error(failure: Failure) -> Error {
     }
 }
 
-/// Whether the time limit for waiting, if there is one, has not passed yet.
-fn may_wait(until: Option<Instant>) -> bool {
-    until.is_none_or(|until| Instant::now() < until)
-}
-
-fn is_transient(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Unknown)
+/// The token of a shared lock on `file`, which must be at least that of the last exclusive lock on its path.
+///
+/// The generation does not ensure that: if a new file has replaced the one that was locked, its generation is 0. But
+/// tokens and versions both follow the log index, so the new file's version is above the tokens of the replaced file.
+fn shared_token(generation: u64, file: &Attributes) -> u64 {
+    generation.max(file.version.0)
 }

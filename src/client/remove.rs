@@ -11,6 +11,7 @@ use crate::proxy::{Failure, ask};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::path::Path;
 
 /// How many names are removed at the same time.
@@ -22,15 +23,31 @@ struct Removal {
     name: Name,
     ino: Ino,
     kind: FileKind,
-    /// The number of the [`PendingPage`] that contained the name. `None` for the name with which the removal began.
-    page: Option<u64>,
+    origin: Origin,
 }
 
-/// A page of a directory, whose entries are being removed. [`remove_entry`] numbers these pages.
+/// Where the name of a [`Removal`] comes from.
+enum Origin {
+    /// It is the name with which the removal began.
+    Caller,
+    /// It was listed in the [`PendingPage`] with this number.
+    Page(u64),
+}
+
+/// A page of a directory, whose entries are being removed.
 struct PendingPage {
     /// The removal of the directory itself, which is tried again once these entries are gone.
     directory: Removal,
     entries_left: usize,
+}
+
+/// The removals that are not running.
+struct Backlog {
+    /// The names that can be tried now, as a stack.
+    ready: Vec<Removal>,
+    /// The directories that wait for their entries, by the number of the page.
+    pages: HashMap<u64, PendingPage>,
+    last_page_number: u64,
 }
 
 /// The result of one try to remove a name.
@@ -41,8 +58,34 @@ enum Tried {
 }
 
 impl Removal {
-    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, page: Option<u64>) -> Removal {
-        Removal { parent, name, ino: attributes.ino, kind: attributes.kind, page }
+    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, origin: Origin) -> Removal {
+        Removal { parent, name, ino: attributes.ino, kind: attributes.kind, origin }
+    }
+}
+
+impl Backlog {
+    fn of(first: Removal) -> Backlog {
+        Backlog { ready: vec![first], pages: HashMap::new(), last_page_number: 0 }
+    }
+
+    /// Put these entries on the stack, the first one on top, and let their directory wait until they are gone.
+    fn add_page(&mut self, directory: Removal, entries: Vec<DirectoryEntry>) {
+        self.last_page_number += 1;
+        let number = self.last_page_number;
+        let entries_left = entries.len();
+        let removal_of = |entry| Removal::new(directory.ino, entry, Origin::Page(number));
+        self.ready.extend(entries.into_iter().rev().map(removal_of));
+        self.pages.insert(number, PendingPage { directory, entries_left });
+    }
+
+    /// Count a name as gone. If it was the last one of its page, its directory is ready to be tried again.
+    fn count_as_gone(&mut self, removal: &Removal) {
+        let Origin::Page(number) = removal.origin else { return };
+        let Entry::Occupied(mut page) = self.pages.entry(number) else { return };
+        page.get_mut().entries_left -= 1;
+        if page.get().entries_left == 0 {
+            self.ready.push(page.remove().directory);
+        }
     }
 }
 
@@ -85,36 +128,17 @@ impl Client {
 /// This is a loop over a stack of waiting names. With recursion, the futures would be nested as deeply as the tree, and
 /// each reply would be polled through all of them.
 pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
-    let mut waiting = vec![Removal::new(parent, entry.clone(), None)];
+    let mut backlog = Backlog::of(Removal::new(parent, entry.clone(), Origin::Caller));
     let mut running = FuturesUnordered::new();
-    let mut pages = HashMap::<u64, PendingPage>::new();
-    let mut last_number = 0;
     loop {
         while running.len() < AT_ONCE {
-            let Some(removal) = waiting.pop() else { break };
+            let Some(removal) = backlog.ready.pop() else { break };
             running.push(async move { remove_or_list(client, &removal).await.map(|tried| (removal, tried)) });
         }
         let Some(result) = running.next().await else { return Ok(()) };
-        let (removal, tried) = result?;
-
-        // A directory's entries go on the stack, the first one on top. The directory waits until they are removed.
-        if let Tried::HasEntries(entries) = tried {
-            last_number += 1;
-            let entries_left = entries.len();
-            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_number))));
-            pages.insert(last_number, PendingPage { directory: removal, entries_left });
-            continue;
-        }
-
-        // The name is gone. If it was the last one of its page, its directory is tried again. Otherwise the page stays
-        // pending.
-        let Some(number) = removal.page else { continue };
-        let Some(mut page) = pages.remove(&number) else { continue };
-        page.entries_left -= 1;
-        if page.entries_left == 0 {
-            waiting.push(page.directory);
-        } else {
-            pages.insert(number, page);
+        match result? {
+            (directory, Tried::HasEntries(entries)) => backlog.add_page(directory, entries),
+            (removal, Tried::Gone) => backlog.count_as_gone(&removal),
         }
     }
 }

@@ -33,6 +33,8 @@ const OWNERS_BITS: u32 = 0o700;
 const COPIED_BYTES_MAX: u32 = 64 << 10;
 /// Setuid and setgid.
 const PRIVILEGES: u32 = 0o6000;
+/// The condition that the file does not exist.
+const EXPECT_MISSING: Expected = Expected::Version(LogIndex(0));
 
 /// The conditions and settings of a write. By default it has no condition, and the file does not expire afterwards.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,6 +89,20 @@ enum NewContent<'a> {
     Read { first: Bytes, rest: Stream<'a> },
     /// From another file in the tree, whose data is shared.
     Shared(Ino),
+}
+
+/// How [`Client::copy`] gets the content of its source.
+enum CopyMethod {
+    /// The source is small and has been read. Writing it again costs less than sharing.
+    WriteAgain(Bytes),
+    ShareData,
+}
+
+/// The outcome of one attempt to share the data of a file.
+enum SharedData {
+    OneVersion,
+    /// The source has changed between two commands.
+    MixedVersions,
 }
 
 impl Client {
@@ -166,44 +182,46 @@ impl Client {
     async fn copy_path(&self, from: &Path, to: &Path, options: WriteOptions) -> Result<Metadata> {
         let deadline = self.deadline();
         loop {
-            let (ino, small_content) =
+            let (ino, method) =
                 TreePath::with(from, "read", |from| async move { self.find_source(&from).await }).await?;
             let put = |to| async move {
-                match small_content {
-                    Some(bytes) => self.write_small(&to, bytes, options).await,
-                    None => self.put(&to, NewContent::Shared(ino), options).await,
+                match method {
+                    CopyMethod::WriteAgain(bytes) => self.write_small(&to, bytes, options).await,
+                    CopyMethod::ShareData => self.put(&to, NewContent::Shared(ino), options).await,
                 }
             };
-            let copied = TreePath::with(to, options.action(), put).await;
-
-            // `NotFound` can be about the target, or about a source inode that was replaced since it was found. Try
-            // again only in the second case, which shows in that the inode is gone.
-            let is_missing = copied.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-            if !is_missing || Instant::now() >= deadline {
-                return copied;
-            }
-            let source_exists = self.ask(ask::attributes(ino)).await.is_ok();
-            if source_exists {
-                return copied;
+            match TreePath::with(to, options.action(), put).await {
+                // This can be about the target, or about a source inode that was replaced since it was found. Try again
+                // only in the second case.
+                Err(error) if error.kind() == ErrorKind::NotFound && Instant::now() < deadline => {
+                    let source_exists = self.ask(ask::attributes(ino)).await.is_ok();
+                    if source_exists {
+                        return Err(error);
+                    }
+                }
+                copied => return copied,
             }
         }
     }
 
-    /// The inode of the file to copy, and its content if that is so small that a copy costs less than sharing.
-    async fn find_source(&self, path: &TreePath) -> Result<(Ino, Option<Bytes>)> {
+    /// The inode of the file to copy, and how to copy it.
+    async fn find_source(&self, path: &TreePath) -> Result<(Ino, CopyMethod)> {
         let file = self.resolve(path).await?;
         check_is_file(&file)?;
-        if file.size <= COPIED_BYTES_MAX.into() {
-            match self.open_inode(path, file.ino, COPIED_BYTES_MAX).await {
-                Ok(mut reader) if reader.size() <= COPIED_BYTES_MAX.into() => {
-                    return Ok((file.ino, Some(reader.chunk().await?.unwrap_or_default())));
-                }
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                // The file has grown or was replaced since the lookup. Treat it as a large one.
-                _ => {}
-            }
+        if file.size > COPIED_BYTES_MAX.into() {
+            return Ok((file.ino, CopyMethod::ShareData));
         }
-        Ok((file.ino, None))
+        let method = match self.open_inode(path, file.ino, COPIED_BYTES_MAX).await {
+            Ok(mut reader) if reader.size() <= COPIED_BYTES_MAX.into() => {
+                CopyMethod::WriteAgain(reader.chunk().await?.unwrap_or_default())
+            }
+            // The file has grown since the lookup.
+            Ok(_) => CopyMethod::ShareData,
+            // The file was replaced since the lookup. Treat it as a large one.
+            Err(error) if error.kind() == ErrorKind::NotFound => CopyMethod::ShareData,
+            Err(error) => return Err(error),
+        };
+        Ok((file.ino, method))
     }
 
     /// Write a file with one command if its content is small, and otherwise through a hidden file. Both ways give the
@@ -221,12 +239,9 @@ impl Client {
         };
 
         match written {
-            // Version 0 demands that the file does not exist. The refusal says only that it does, but the caller is
-            // promised the current version. Look it up; it is 0 if the file has been removed since. Only a write
-            // through a hidden file gets here, because `put_at_once` looks up the version itself.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && options.version == Some(0) => {
-                let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
-                Err(Failure::from(Refusal::VersionMismatch { current }).into())
+            // Only a write through a hidden file gets here, because `put_at_once` looks up the version itself.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && expected == EXPECT_MISSING => {
+                Err(self.version_mismatch_at(path).await?)
             }
             // The refusal does not say which kind of file is in the way. `check_is_file` gives an error that does.
             Err(error) if error.kind() == ErrorKind::WrongKind => {
@@ -235,14 +250,21 @@ impl Client {
                 }
                 Err(error)
             }
-            Ok(file) if options.ttl == Some(Duration::ZERO) => Ok(Metadata(self.end_inherited_expiry(file).await?)),
+            Ok(file) if options.ttl == Some(Duration::ZERO) => Ok(Metadata(self.clear_inherited_expiry(file).await?)),
             written => written.map(Metadata),
         }
     }
 
+    /// The error for a file that was expected to be missing. The refusal says only that the file exists, but the caller
+    /// is promised its current version. That is 0 if the file has been removed since.
+    async fn version_mismatch_at(&self, path: &TreePath) -> Result<Error> {
+        let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
+        Ok(Failure::from(Refusal::VersionMismatch { current }).into())
+    }
+
     /// A new file inherits the `default-ttl` of its directory, and the commands that write it cannot decline that. So
     /// for a `ttl` of zero, remove the expiry afterwards.
-    async fn end_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
+    async fn clear_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
         let end = async {
             match self.seconds_left(file.ino).await? {
                 Some(_) => self.run(Command::SetExpiry { ino: file.ino, expiry: ExpiryChange::Clear }).await,
@@ -275,7 +297,7 @@ impl Client {
         loop {
             let put = Command::Put { parent, name: name.clone(), expected, expiry, mode, length };
             match self.execute(put, content.clone()).await {
-                Err(Failure::Refused(Refusal::NameTaken)) if expected == Expected::Version(LogIndex(0)) => {}
+                Err(Failure::Refused(Refusal::NameTaken)) if expected == EXPECT_MISSING => {}
                 written => return written,
             }
 
@@ -324,7 +346,7 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
     let make = Command::Put {
         parent,
         name: name.clone(),
-        expected: Expected::Version(LogIndex(0)),
+        expected: EXPECT_MISSING,
         expiry: ExpiryChange::After { ns: UNFINISHED_NS },
         // The upload must not show the content to users who may not read the target. So if the target exists, only the
         // hidden file's owner gets access. Otherwise the hidden file has the mode that the target will have.
@@ -377,37 +399,42 @@ pub fn hidden_name() -> Result<Name> {
 
 /// Let the empty file `to` share the data of a single version of the file `from`.
 async fn share(client: &Client, to: Ino, from: Ino) -> Result {
-    let copy = |offset| {
+    for _ in 0..ATTEMPTS {
+        match share_once(client, to, from).await? {
+            SharedData::OneVersion => return Ok(()),
+            SharedData::MixedVersions => {
+                let truncate = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
+                client.run(Command::SetAttributes { ino: to, changes: truncate }).await?;
+            }
+        }
+    }
+    Err(Error::new(ErrorKind::Changed, "its source changed during each attempt to copy it; try again"))
+}
+
+async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, Failure> {
+    // `CopyRange` replies how many bytes it has shared: all of the file, unless the file has thousands of extents.
+    let copy_from = |offset| {
         let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
         client.execute::<Copied>(command, Bytes::new())
     };
-    for _ in 0..ATTEMPTS {
-        // `CopyRange` replies how many bytes it has shared: all of the file, unless the file has thousands of extents.
-        // One command sees only one version, so if it suffices, the version needs no check. The size is read earlier,
-        // which leaves a race that docs/library.md describes.
-        let before = client.ask(ask::attributes(from)).await?;
-        let Copied(mut end) = copy(0).await?;
-        if end >= before.size {
-            return Ok(());
-        }
 
-        // Share the rest with further commands.
-        while end < before.size {
-            match copy(end).await? {
-                // The source has become shorter.
-                Copied(0) => break,
-                Copied(length) => end += length,
-            }
-        }
-
-        // If the source has changed between these commands, the copy mixes two versions. Empty it, and begin again.
-        if client.ask(ask::attributes(from)).await?.version == before.version {
-            return Ok(());
-        }
-        let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
-        client.run(Command::SetAttributes { ino: to, changes }).await?;
+    // One command sees only one version, so if it suffices, the version needs no check. The size is read earlier, which
+    // leaves a race that docs/library.md describes.
+    let before = client.ask(ask::attributes(from)).await?;
+    let Copied(mut end) = copy_from(0).await?;
+    if end >= before.size {
+        return Ok(SharedData::OneVersion);
     }
-    Err(Error::new(ErrorKind::Changed, "its source changed during each attempt to copy it; try again"))
+
+    while end < before.size {
+        match copy_from(end).await? {
+            // The source has become shorter.
+            Copied(0) => break,
+            Copied(length) => end += length,
+        }
+    }
+    let after = client.ask(ask::attributes(from)).await?;
+    Ok(if after.version == before.version { SharedData::OneVersion } else { SharedData::MixedVersions })
 }
 
 /// Write `first`, and then the rest of the stream, into an empty file.
@@ -466,15 +493,7 @@ async fn rename(
     to: &WriteTarget,
     seen: Option<Attributes>,
 ) -> Result<Attributes, Failure> {
-    // `Clear` means that the caller has set no expiry. A new target then gets the default expiry of its directory, as
-    // with `Put`.
-    let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
-    let attribute = Bytes::from_static(b"user.keelfs.default-ttl");
-    let default_ttl = if inherits { client.xattr(hidden.location.parent, attribute).await? } else { None };
-    let expiry = match default_ttl {
-        Some(ttl) => syntax::parse_ttl(&ttl)?,
-        None => to.expiry,
-    };
+    let expiry = final_expiry(client, to, seen.as_ref()).await?;
     client.run(Command::SetExpiry { ino: hidden.ino, expiry }).await?;
 
     let rename = Command::Rename {
@@ -486,6 +505,19 @@ async fn rename(
         replaced: Some(seen.map(|file| file.ino)),
     };
     client.execute(rename, Bytes::new()).await
+}
+
+/// The expiry that `Put` would give to the target, which is the file `seen` if it exists. A new target for which the
+/// caller has set no expiry (`Clear`) gets the default expiry of its directory.
+async fn final_expiry(client: &Client, to: &WriteTarget, seen: Option<&Attributes>) -> Result<ExpiryChange, Failure> {
+    let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
+    if !inherits {
+        return Ok(to.expiry);
+    }
+    match client.xattr(to.location.parent, Bytes::from_static(b"user.keelfs.default-ttl")).await? {
+        Some(ttl) => Ok(syntax::parse_ttl(&ttl)?),
+        None => Ok(to.expiry),
+    }
 }
 
 /// The regular file that has the target's name, if any. Other kinds are refused, as by [`Command::Put`].
