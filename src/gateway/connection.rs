@@ -48,7 +48,7 @@ pub async fn serve(common: Common, socket: TcpStream, idle: IdleTimer, stop: Can
         socket,
         parser: Parser::default(),
         permit: None,
-        request_begun: None,
+        request_clock: RequestClock::Stopped,
         out: Vec::new(),
         idle,
     };
@@ -64,8 +64,7 @@ struct Connection {
     /// The permit for the content of the request that is arriving. `None`: no large content is arriving, or its permit
     /// has not been granted yet.
     permit: Permit,
-    /// When the time limit of the arriving request began. `None`: the limit begins at the next wait within a request.
-    request_begun: Option<Instant>,
+    request_clock: RequestClock,
     /// Responses that have not been sent yet.
     out: Vec<u8>,
     /// Tells the listener how long this connection has waited for its client. After a long wait, the listener may end
@@ -73,11 +72,37 @@ struct Connection {
     idle: IdleTimer,
 }
 
+/// Measures how long a request takes to arrive, for the limit [`TRANSFER`].
+enum RequestClock {
+    /// The clock starts at the next wait within a request.
+    Stopped,
+    RunningSince(Instant),
+}
+
+impl RequestClock {
+    /// Start the clock unless it runs, and return when the request must have arrived.
+    fn start_or_continue(&mut self) -> Instant {
+        let start = match *self {
+            RequestClock::Stopped => Instant::now(),
+            RequestClock::RunningSince(start) => start,
+        };
+        *self = RequestClock::RunningSince(start);
+        start + TRANSFER
+    }
+}
+
+/// What a wait for the client has brought.
+enum Received {
+    Bytes,
+    /// The client has finished sending.
+    EndOfStream,
+}
+
 impl Connection {
     async fn run(&mut self, stop: &CancellationToken) -> io::Result<()> {
         loop {
             while let Some(event) = self.parser.next_event() {
-                self.request_begun = None;
+                self.request_clock = RequestClock::Stopped;
                 // The content stays in memory until the request has been executed, so keep its permit until then.
                 let _permit = self.permit.take();
                 match event {
@@ -97,26 +122,19 @@ impl Connection {
 
             // All complete requests are executed. Send their responses, and wait for more bytes.
             self.send_buffered().await?;
-            let Some(received) = stop.run_until_cancelled(self.receive()).await else { return Ok(()) };
-            let has_client_finished = received? == 0;
-            if has_client_finished {
-                return Ok(());
+            match stop.run_until_cancelled(self.receive()).await {
+                Some(Ok(Received::Bytes)) => {}
+                Some(Ok(Received::EndOfStream)) => return Ok(()),
+                Some(Err(error)) => return Err(error),
+                // `stop` was cancelled.
+                None => return Ok(()),
             }
         }
     }
 
-    /// Wait for bytes of the client, and pass them to the parser. If the parser awaits a large content, first wait for
-    /// a permit. Returns the number of bytes, which is 0 if the client has finished sending.
-    async fn receive(&mut self) -> io::Result<usize> {
-        // Unless a large content is awaited, `take` returns `None` at once.
-        if self.permit.is_none() {
-            self.permit = self.common.budget.take(self.parser.awaited_content_bytes()).await;
-            if self.permit.is_some() {
-                // The time limit of the request does not include the wait for the permit.
-                self.request_begun = None;
-            }
-        }
-
+    /// Wait for bytes of the client, and pass them to the parser.
+    async fn receive(&mut self) -> io::Result<Received> {
+        self.ensure_permit().await;
         let deadline = self.read_deadline();
         loop {
             self.idle.start();
@@ -127,21 +145,31 @@ impl Connection {
             }
             self.idle.stop();
             match self.socket.try_read_buf(&mut self.parser.space()) {
+                Ok(0) => return Ok(Received::EndOfStream),
+                Ok(_) => return Ok(Received::Bytes),
                 // The socket only seemed readable.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => return read,
+                Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// If the parser awaits a large content that has no permit yet, wait for one.
+    async fn ensure_permit(&mut self) {
+        if self.permit.is_some() {
+            return;
+        }
+        if let Some(granted) = self.common.budget.take(self.parser.awaited_content_bytes()).await {
+            self.permit = Some(granted);
+            // The time limit of the request does not include the wait for the permit.
+            self.request_clock = RequestClock::Stopped;
         }
     }
 
     /// When the wait for the next bytes must end. Between requests, each wait gets the time [`IDLE`]. Within a request,
     /// all waits share the time [`TRANSFER`], so that a client cannot prolong a request by sending single bytes.
     fn read_deadline(&mut self) -> Instant {
-        if self.parser.is_within_request() {
-            *self.request_begun.get_or_insert_with(Instant::now) + TRANSFER
-        } else {
-            Instant::now() + IDLE
-        }
+        if self.parser.is_within_request() { self.request_clock.start_or_continue() } else { Instant::now() + IDLE }
     }
 
     async fn execute(&mut self, request: Request) -> io::Result<()> {

@@ -64,28 +64,36 @@ pub struct Parser {
 enum Expecting {
     #[default]
     Line,
-    /// The content of a request whose first line was parsed. `head` is `None` if that line is malformed.
+    /// The content of a request whose first line was parsed.
     Content {
-        head: Option<Head>,
+        head: Head,
         length: usize,
     },
     OutOfSync,
 }
 
-/// The operands in the first line of a `write` or a `cas`, except the count. Only a `cas` has a version.
-struct Head {
-    name: Name,
-    version: Option<LogIndex>,
-    expiry_ns: Option<u64>,
+/// The first line of a `write` or a `cas`, except the count.
+enum Head {
+    Write {
+        name: Name,
+        expiry_ns: Option<u64>,
+    },
+    Cas {
+        name: Name,
+        version: LogIndex,
+        expiry_ns: Option<u64>,
+    },
+    /// The name, the version or the expiry is invalid. The content is still read, to find the next request.
+    Malformed,
 }
 
 /// A parsed first line.
 enum FirstLine {
     Complete(Request),
     Malformed,
-    /// Content of `length` bytes follows. `head` is `None` if the request is malformed.
+    /// Content of `length` bytes follows.
     BeforeContent {
-        head: Option<Head>,
+        head: Head,
         length: usize,
     },
     OutOfSync,
@@ -113,7 +121,7 @@ impl Parser {
             Expecting::Line => match self.take_line()? {
                 FirstLine::Complete(request) => Some(Parsed::Request(request)),
                 FirstLine::Malformed => Some(Parsed::Malformed),
-                FirstLine::OutOfSync => Some(self.out_of_sync()),
+                FirstLine::OutOfSync => Some(self.give_up()),
                 FirstLine::BeforeContent { head, length } => {
                     self.state = Expecting::Content { head, length };
                     self.take_content(length)
@@ -169,19 +177,20 @@ impl Parser {
         match after_content {
             [b'\r', b'\n', ..] => {}
             [] | [b'\r'] => return None,
-            _ => return Some(self.out_of_sync()),
+            _ => return Some(self.give_up()),
         }
         let content = self.buffer.split_to(length).freeze();
         self.buffer.advance(CRLF_BYTES);
 
         // `take` also resets the state, so that the parser expects a line again.
         match std::mem::take(&mut self.state) {
-            Expecting::Content { head: Some(head), .. } => Some(Parsed::Request(head.with(content))),
-            _ => Some(Parsed::Malformed),
+            Expecting::Content { head, .. } => Some(head.with(content)),
+            Expecting::Line | Expecting::OutOfSync => Some(Parsed::Malformed),
         }
     }
 
-    fn out_of_sync(&mut self) -> Parsed {
+    /// Discard the buffer, and all bytes that arrive from now on.
+    fn give_up(&mut self) -> Parsed {
         self.buffer = BytesMut::new();
         self.state = Expecting::OutOfSync;
         Parsed::OutOfSync
@@ -189,11 +198,13 @@ impl Parser {
 }
 
 impl Head {
-    fn with(self, content: Bytes) -> Request {
-        let Head { name, version, expiry_ns } = self;
-        match version {
-            Some(version) => Request::Cas { name, version, expiry_ns, content },
-            None => Request::Write { name, expiry_ns, content },
+    fn with(self, content: Bytes) -> Parsed {
+        match self {
+            Head::Write { name, expiry_ns } => Parsed::Request(Request::Write { name, expiry_ns, content }),
+            Head::Cas { name, version, expiry_ns } => {
+                Parsed::Request(Request::Cas { name, version, expiry_ns, content })
+            }
+            Head::Malformed => Parsed::Malformed,
         }
     }
 }
@@ -213,13 +224,14 @@ fn line_end(buffer: &[u8]) -> LineEnd {
     match window.iter().position(|byte| *byte == b'\n') {
         Some(feed) if feed > 0 && window[feed - 1] == b'\r' => LineEnd::At(feed - 1),
         Some(_) => LineEnd::Invalid,
-        // There is no line feed yet, so look at the bytes beyond the limit for a line. The line can still be valid if
-        // there are no such bytes, or only the carriage return of its CRLF.
-        None => match window.get(CS733_LINE_BYTES_MAX..) {
-            None | Some([] | [b'\r']) => LineEnd::NotYet,
-            Some(_) => LineEnd::Invalid,
-        },
+        None if is_too_long(window) => LineEnd::Invalid,
+        None => LineEnd::NotYet,
     }
+}
+
+/// Whether a line that has no line feed yet exceeds the limit. The carriage return of its CRLF does not count.
+fn is_too_long(line: &[u8]) -> bool {
+    line.strip_suffix(b"\r").unwrap_or(line).len() > CS733_LINE_BYTES_MAX
 }
 
 /// Whether an incomplete line begins with a verb of the protocol, or a part of one. A client of another protocol may
@@ -238,10 +250,10 @@ fn parse_line(line: &[u8]) -> FirstLine {
     match fields[..] {
         [b"read", ref operands @ ..] => name_only(operands, |name| Request::Read { name }),
         [b"delete", ref operands @ ..] => name_only(operands, |name| Request::Delete { name }),
-        [b"write", name, count] => before_content(count, || parse_head(name, None, NO_EXPIRY)),
-        [b"write", name, count, expiry] => before_content(count, || parse_head(name, None, expiry)),
-        [b"cas", name, version, count] => before_content(count, || parse_head(name, Some(version), NO_EXPIRY)),
-        [b"cas", name, version, count, expiry] => before_content(count, || parse_head(name, Some(version), expiry)),
+        [b"write", name, count] => with_content(count, || write_head(name, NO_EXPIRY)),
+        [b"write", name, count, expiry] => with_content(count, || write_head(name, expiry)),
+        [b"cas", name, version, count] => with_content(count, || cas_head(name, version, NO_EXPIRY)),
+        [b"cas", name, version, count, expiry] => with_content(count, || cas_head(name, version, expiry)),
         // The verb is unknown, or a `write` or `cas` has too few or too many operands. So content of an unknown length
         // may follow.
         _ => FirstLine::OutOfSync,
@@ -256,23 +268,35 @@ fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> First
     }
 }
 
-/// The first line of a `write` or `cas`, after which `count` bytes of content follow. `head` parses the other operands.
-fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLine {
+/// The first line of a `write` or `cas`, after which `count` bytes of content follow. `parse_head` parses the other
+/// operands.
+fn with_content(count: &[u8], parse_head: impl FnOnce() -> Option<Head>) -> FirstLine {
     match number(count).and_then(|count| usize::try_from(count).ok()) {
-        Some(length) if length <= PUT_BYTES_MAX => FirstLine::BeforeContent { head: head(), length },
+        Some(length) if length <= PUT_BYTES_MAX => {
+            FirstLine::BeforeContent { head: parse_head().unwrap_or(Head::Malformed), length }
+        }
         _ => FirstLine::OutOfSync,
     }
 }
 
-/// Parse the operands of a `write` or `cas`. `None`: one of them is invalid.
-fn parse_head(name: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head> {
-    let version = match version {
-        Some(digits) => Some(LogIndex(number(digits)?)),
-        None => None,
-    };
-    // The expiry is in seconds, and 0 means none.
-    let ns = number(expiry)?.checked_mul(1_000_000_000)?;
-    Some(Head { name: parse_name(name)?, version, expiry_ns: (ns > 0).then_some(ns) })
+fn write_head(name: &[u8], expiry: &[u8]) -> Option<Head> {
+    let ns = seconds_as_ns(expiry)?;
+    Some(Head::Write { name: parse_name(name)?, expiry_ns: expiry_unless_zero(ns) })
+}
+
+fn cas_head(name: &[u8], version: &[u8], expiry: &[u8]) -> Option<Head> {
+    let version = LogIndex(number(version)?);
+    let ns = seconds_as_ns(expiry)?;
+    Some(Head::Cas { name: parse_name(name)?, version, expiry_ns: expiry_unless_zero(ns) })
+}
+
+fn seconds_as_ns(field: &[u8]) -> Option<u64> {
+    number(field)?.checked_mul(1_000_000_000)
+}
+
+/// In the protocol, an expiry of 0 means none.
+fn expiry_unless_zero(ns: u64) -> Option<u64> {
+    (ns > 0).then_some(ns)
 }
 
 /// A [`Name`] without CR. Spaces and LF cannot occur, because they end a field or a line.
