@@ -31,24 +31,23 @@ impl Plan {
     /// Find the archives to delete: those of all chains that are older than the intact chains which keep the promises.
     /// The caller has already verified the newest chain.
     pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
-        // The chains are listed oldest first, and form three ranges:
-        //
-        // * `..first_kept` is surplus, provided that all newer chains are intact.
-        // * `first_kept..first_intact` is kept, and not yet verified.
-        // * `first_intact..` is kept, and known to be intact.
+        // The chains are listed oldest first. Those before `first_kept` are surplus, if all newer ones are intact.
         let mut chains = chains_of_newest_path(series);
         let mut first_kept = self.surplus_chains(&chains);
-        let mut first_intact = chains.len().saturating_sub(1);
         let mut damage = Vec::new();
 
-        // Verify the middle range, newest first. A damaged chain does not count towards the promises, so it is dropped
-        // from the list, and older chains are kept instead. Once no chain is surplus, further verification is needless.
-        while first_kept > 0 && first_intact > first_kept {
-            first_intact -= 1;
-            if let Err(why) = check_chain(chains[first_intact], progress) {
+        // Verify the other kept chains, newest first. That is needed only as long as any chain would be deleted.
+        let newest = chains.len().saturating_sub(1);
+        for position in (0..newest).rev() {
+            let is_nothing_surplus = first_kept == 0;
+            let are_all_kept_verified = position < first_kept;
+            if is_nothing_surplus || are_all_kept_verified {
+                break;
+            }
+            if let Err(why) = check_chain(chains[position], progress) {
+                // A damaged chain does not count towards the promises, so older chains are kept instead.
                 damage.push(why);
-                // After the removal, the oldest intact chain has the index `first_intact` again.
-                chains.remove(first_intact);
+                chains.remove(position);
                 first_kept = self.surplus_chains(&chains);
             }
         }
@@ -63,21 +62,14 @@ impl Plan {
 
     /// How many of the oldest chains may go, provided that all newer chains are intact.
     fn surplus_chains(&self, chains: &[&[Archive]]) -> usize {
-        let interval = Duration::from_secs(self.every_seconds);
-        // The promised history is that of `keep - 1` complete chains, because the newest chain may have just begun. A
-        // complete chain covers one interval for its full backup, and one for each increment.
-        let intervals = self.keep.saturating_sub(1).saturating_mul(self.increments.saturating_add(1));
-        // Half an interval less is accepted, as a margin for imprecise timers and for summer time.
-        let mut missing_history = interval.saturating_mul(intervals).saturating_sub(interval / 2);
+        let mut missing_history = self.promised_history();
 
         // Go back from the newest archive, until both promises are met.
         let mut newer: Option<&Archive> = None;
         for (older_chains, chain) in chains.iter().enumerate().rev() {
             for archive in chain.iter().rev() {
                 if let Some(newer) = newer {
-                    // If a clock was set back, the gap counts as zero.
-                    let gap = newer.time.duration_since(archive.time).unwrap_or_default();
-                    missing_history = missing_history.saturating_sub(gap.min(interval));
+                    missing_history = missing_history.saturating_sub(self.history_between(archive, newer));
                 }
                 newer = Some(archive);
             }
@@ -87,6 +79,21 @@ impl Plan {
             }
         }
         0
+    }
+
+    /// The history of `keep - 1` complete chains, because the newest chain may have just begun. A complete chain covers
+    /// one interval for its full backup, and one for each increment.
+    fn promised_history(&self) -> Duration {
+        let interval = Duration::from_secs(self.every_seconds);
+        let intervals = self.keep.saturating_sub(1).saturating_mul(self.increments.saturating_add(1));
+        // Half an interval less is accepted, as a margin for imprecise timers and for summer time.
+        interval.saturating_mul(intervals).saturating_sub(interval / 2)
+    }
+
+    /// The time from one archive to the next, up to one interval. If a clock was set back, it counts as zero.
+    fn history_between(&self, archive: &Archive, next: &Archive) -> Duration {
+        let gap = next.time.duration_since(archive.time).unwrap_or_default();
+        gap.min(Duration::from_secs(self.every_seconds))
     }
 }
 
