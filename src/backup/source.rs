@@ -31,6 +31,15 @@ pub enum Source {
     Disk { tree: Arc<StoredTree>, root: Ino },
 }
 
+/// Whether all data of a file can be read.
+pub(super) enum Integrity {
+    Intact,
+    /// Only the blocks in these ranges can be read.
+    Damaged {
+        intact_parts: Vec<Segment>,
+    },
+}
+
 impl Source {
     pub(super) fn root(&self) -> Ino {
         match self {
@@ -101,9 +110,9 @@ impl Source {
         self.ask(ask::seek(ino, offset, seeks_hole)).await
     }
 
-    /// The intact blocks of a damaged file on a disk. `None`: the file is not damaged, or the source is a cluster.
-    pub(super) async fn intact_parts(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
-        let Source::Disk { tree, .. } = self else { return Ok(None) };
+    /// Read a file from a disk, to find damaged blocks. A cluster repairs its data, so its files count as intact.
+    pub(super) async fn check_integrity(&self, file: &Attributes) -> Result<Integrity, Failure> {
+        let Source::Disk { tree, .. } = self else { return Ok(Integrity::Intact) };
         // A read stops at the end of the file, so `length` may reach beyond that end.
         let is_intact = |offset, length: u64| tree.read(file.ino, offset, length as u32).is_ok();
         let mut intact = Vec::new();
@@ -129,7 +138,7 @@ impl Source {
                 }
             }
         }
-        Ok(is_damaged.then_some(intact))
+        Ok(if is_damaged { Integrity::Damaged { intact_parts: intact } } else { Integrity::Intact })
     }
 
     /// The schedules by which the cluster takes snapshots. The list is empty if the query is refused, because the

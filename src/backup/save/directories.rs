@@ -21,13 +21,20 @@ const FILES_AHEAD: usize = 64;
 /// A directory whose entries are being written.
 struct OpenDirectory {
     pub(super) path: Vec<u8>,
-    /// Everything below the directory is written: this is a full backup, or the directory or one above it was moved.
-    saves_all: bool,
+    scope: Scope,
     pub(super) ino: Ino,
     /// The position (cookie) of the last entry that was listed, or 0 before the first page.
     after: u64,
     /// The subdirectories in the current page that are still to be written.
     subdirectories: IntoIter<DirectoryEntry>,
+}
+
+/// Which names at and below a directory are written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// This is a full backup, or the directory or one above it was moved.
+    Everything,
+    OnlyChanges,
 }
 
 impl Walk<'_, '_> {
@@ -37,15 +44,16 @@ impl Walk<'_, '_> {
         if top.kind != FileKind::Directory {
             return Err(Error::NotDirectory);
         }
-        let is_moved = self.is_moved(top.ino).await.map_err(failed)?;
+        let is_moved = self.is_in_moved_directory(top.ino).await.map_err(failed)?;
+        let scope = if is_moved || self.since.is_none() { Scope::Everything } else { Scope::OnlyChanges };
 
         // The directories from the top down to the current one.
-        let mut stack = vec![self.open_directory(top, Vec::new(), is_moved).await?];
+        let mut stack = vec![self.open_directory(top, Vec::new(), scope).await?];
         while let Some(directory) = stack.last_mut() {
             // Descend into the next subdirectory of the current page.
             if let Some(entry) = directory.subdirectories.next() {
                 let path = join(&directory.path, &entry);
-                let subdirectory = self.open_directory(entry.attributes, path, directory.saves_all).await?;
+                let subdirectory = self.open_directory(entry.attributes, path, directory.scope).await?;
                 stack.push(subdirectory);
                 continue;
             }
@@ -69,30 +77,32 @@ impl Walk<'_, '_> {
         &mut self,
         found: Attributes,
         path: Vec<u8>,
-        parent_saves_all: bool,
+        inherited_scope: Scope,
     ) -> Result<OpenDirectory, Error> {
         let failed = |failure| self.failed(&path, failure);
         let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
-        let saves_all = parent_saves_all || self.since.is_none_or(|since| details.moved > since);
-        let is_top = path.is_empty();
-        let mut belongs_to_backup = saves_all || is_top || self.has_changed(&found);
+        let is_moved = self.since.is_some_and(|since| details.moved > since);
+        let scope = if is_moved { Scope::Everything } else { inherited_scope };
 
         // In an increment, the member of a directory lists all its names, so that a restore can delete the others.
-        //
+        let is_increment = self.since.is_some();
+        let listing = if is_increment { Some(self.list_directory(found.ino).await.map_err(failed)?) } else { None };
+
         // An unchanged directory is written too if one of its files is. When tar extracts that file, the directory's
         // modification time changes, and the directory's member lets tar set the time back.
-        let mut names = None;
-        if self.since.is_some() {
-            let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;
-            names = Some(listed);
-            belongs_to_backup |= has_included_files;
-        }
-
+        let has_included_files = listing.as_ref().is_some_and(|listing| listing.has_included_files);
+        let is_top = path.is_empty();
+        let belongs_to_backup = match scope {
+            Scope::Everything => true,
+            Scope::OnlyChanges if is_top => true,
+            Scope::OnlyChanges => self.has_changed(&found) || has_included_files,
+        };
         if belongs_to_backup {
+            let names = listing.map(|listing| listing.names);
             let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
             self.writer.member(&member)?;
         }
-        Ok(OpenDirectory { path, saves_all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
+        Ok(OpenDirectory { path, scope, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
     }
 
     /// Write those of these entries that belong to the backup. None of them is a directory.
@@ -101,7 +111,7 @@ impl Walk<'_, '_> {
         for entry in entries {
             if is_socket(&entry) {
                 self.omitted.sockets += 1;
-            } else if directory.saves_all || self.is_included(&entry.attributes) {
+            } else if directory.scope == Scope::Everything || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
                 // An earlier archive has this unchanged file under this name. Remember the name, so that a further name

@@ -8,7 +8,7 @@
 //! small and has no holes. If the backup reads the disk of a stopped node, a file may be *damaged*: only some of its
 //! ranges, the *intact parts*, can still be read.
 
-use super::read_ahead::{Prefetched, in_task};
+use super::read_ahead::{Data, Prefetched, in_task};
 use super::walk::{Error, FirstName, Walk, member};
 use crate::archive::{Content, MemberKind, Segment};
 use crate::backup::source::PIECE_BYTES;
@@ -26,8 +26,7 @@ impl Walk<'_, '_> {
     /// Write the member for anything but a directory or a socket, and the data of a regular file.
     pub(super) async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
-        // Only a damaged file has a list of intact parts.
-        if let Some(intact_parts) = &found.intact_parts {
+        if let Data::Damaged { intact_parts } = &found.data {
             return self.write_damaged_file(path, &found, intact_parts).await;
         }
 
@@ -41,30 +40,36 @@ impl Walk<'_, '_> {
             self.first_names.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
         }
 
-        let rdev = attributes.rdev;
-        let kind = match attributes.kind {
-            FileKind::Symlink => MemberKind::Symlink { target: found.target.to_vec() },
-            FileKind::Fifo => MemberKind::Fifo,
-            FileKind::CharDevice => MemberKind::CharDevice { rdev },
-            FileKind::BlockDevice => MemberKind::BlockDevice { rdev },
-            // Only a regular file remains. If it has holes, `segments` lists the ranges that have data.
-            _ => {
-                let segments =
-                    self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
-                MemberKind::File(Content { size: attributes.size, segments })
-            }
-        };
+        let kind = self.member_kind(&path, &found).await?;
         let member = member(path, &attributes, &found.details, kind);
         self.writer.member(&member)?;
         if let MemberKind::File(content) = &member.kind {
-            match found.content {
-                Some(bytes) => self.writer.write(&bytes)?,
-                None => self.write_content(attributes.ino, content, &member.path).await?,
+            match found.data {
+                Data::Content(bytes) => self.writer.write(&bytes)?,
+                _ => self.write_content(attributes.ino, content, &member.path).await?,
             }
             self.writer.pad()?;
         }
         self.show_progress();
         Ok(())
+    }
+
+    /// The kind of the member for the first name of a file.
+    async fn member_kind(&self, path: &[u8], found: &Prefetched) -> Result<MemberKind, Error> {
+        if let Data::LinkTarget(target) = &found.data {
+            return Ok(MemberKind::Symlink { target: target.to_vec() });
+        }
+        let attributes = &found.entry.attributes;
+        Ok(match attributes.kind {
+            FileKind::Fifo => MemberKind::Fifo,
+            FileKind::CharDevice => MemberKind::CharDevice { rdev: attributes.rdev },
+            FileKind::BlockDevice => MemberKind::BlockDevice { rdev: attributes.rdev },
+            // Only a regular file remains. If it has holes, `segments` lists the ranges that have data.
+            _ => {
+                let segments = self.source.segments(attributes).await.map_err(|failure| self.failed(path, failure))?;
+                MemberKind::File(Content { size: attributes.size, segments })
+            }
+        })
     }
 
     /// Report a file as damaged, and write its intact parts, with holes between them, under a name that ends with

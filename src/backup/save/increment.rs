@@ -24,6 +24,14 @@ use crate::archive::ListedName;
 use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino};
 use crate::proxy::{Failure, ask};
 
+/// The entries of a directory, as an increment lists them.
+pub(super) struct Listing {
+    /// Sorted, and without sockets.
+    pub(super) names: Vec<ListedName>,
+    /// Whether any file among them [belongs to the increment](Walk::is_included).
+    pub(super) has_included_files: bool,
+}
+
 impl Walk<'_, '_> {
     /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
     /// archive already has the file under another name, below a moved directory. In the second case, a restore creates
@@ -39,7 +47,7 @@ impl Walk<'_, '_> {
 
     /// Whether `top`, the directory that is being saved, or a directory above it was moved since the earlier backup.
     /// That backup may then have saved another directory at the same path, so the increment must contain everything.
-    pub(super) async fn is_moved(&self, top: Ino) -> Result<bool, Failure> {
+    pub(super) async fn is_in_moved_directory(&self, top: Ino) -> Result<bool, Failure> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;
         loop {
@@ -53,8 +61,7 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// All names in a directory, sorted, and whether any file among them belongs to the increment.
-    pub(super) async fn list_names(&self, ino: Ino) -> Result<(Vec<ListedName>, bool), Failure> {
+    pub(super) async fn list_directory(&self, ino: Ino) -> Result<Listing, Failure> {
         let mut names = Vec::new();
         let mut has_included_files = false;
         let mut after = 0;
@@ -66,6 +73,6 @@ impl Walk<'_, '_> {
             }
         }
         names.sort();
-        Ok((names, has_included_files))
+        Ok(Listing { names, has_included_files })
     }
 }

@@ -4,7 +4,7 @@
 //! it would wait for several round trips for each file, however small. So it reads many files at a time.
 
 use crate::archive::Segment;
-use crate::backup::source::Source;
+use crate::backup::source::{Integrity, Source};
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind};
 use crate::proxy::{Failure, ask};
 use bytes::Bytes;
@@ -17,32 +17,44 @@ const SMALL_BYTES: u64 = 128 << 10;
 pub(super) struct Prefetched {
     pub(super) entry: DirectoryEntry,
     pub(super) details: Details,
-    /// The target of a symbolic link. Empty for other kinds.
-    pub(super) target: Bytes,
-    /// The content of a small file without holes.
-    pub(super) content: Option<Bytes>,
-    /// The ranges that can still be read, if the file is damaged. That is set only if the backup reads the disk of a
-    /// stopped node, which cannot repair the data from other nodes.
-    pub(super) intact_parts: Option<Vec<Segment>>,
+    pub(super) data: Data,
+}
+
+/// What was read ahead of a file's data.
+pub(super) enum Data {
+    /// The target of a symbolic link.
+    LinkTarget(Bytes),
+    /// The whole content of a small regular file without holes.
+    Content(Bytes),
+    /// The file is large or has holes, or is of a kind that has no data.
+    NotRead,
+    /// Only these ranges can still be read. That happens only on the disk of a stopped node, which cannot repair the
+    /// data from other nodes.
+    Damaged { intact_parts: Vec<Segment> },
 }
 
 /// Read what is needed to write this entry, except the content of a file that is large or has holes.
 pub(super) async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<Prefetched, Failure> {
-    let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
-    let target = match kind {
-        FileKind::Symlink => source.ask(ask::read_link(ino)).await?,
-        _ => Bytes::new(),
-    };
-    let intact_parts = if kind == FileKind::File { source.intact_parts(&entry.attributes).await? } else { None };
-    let has_holes = allocated != size;
-    let content = match kind {
-        _ if intact_parts.is_some() => None,
-        FileKind::File if size == 0 => Some(Bytes::new()),
-        FileKind::File if size <= SMALL_BYTES && !has_holes => Some(source.bytes(ino, 0, size as u32).await?),
-        _ => None,
+    let Attributes { ino, kind, .. } = entry.attributes;
+    let data = match kind {
+        FileKind::Symlink => Data::LinkTarget(source.ask(ask::read_link(ino)).await?),
+        FileKind::File => prefetch_content(source, &entry.attributes).await?,
+        _ => Data::NotRead,
     };
     let details = source.ask(ask::details(ino)).await?;
-    Ok(Prefetched { entry: entry.clone(), details, target, content, intact_parts })
+    Ok(Prefetched { entry: entry.clone(), details, data })
+}
+
+async fn prefetch_content(source: &Source, file: &Attributes) -> Result<Data, Failure> {
+    if let Integrity::Damaged { intact_parts } = source.check_integrity(file).await? {
+        return Ok(Data::Damaged { intact_parts });
+    }
+    let has_holes = file.allocated != file.size;
+    Ok(match file.size {
+        0 => Data::Content(Bytes::new()),
+        size if size > SMALL_BYTES || has_holes => Data::NotRead,
+        size => Data::Content(source.bytes(file.ino, 0, size as u32).await?),
+    })
 }
 
 /// Run a read in a task of its own, so that it makes progress while the caller does other work.
