@@ -8,8 +8,7 @@
 //!   has changed, and how to delete what is left.
 
 use super::hidden::Staging;
-use super::plan::Placement;
-use super::publish::Unpublished;
+use super::plan::{Placement, TargetQuota};
 use crate::backup::restore::steps;
 use crate::backup::restore::upload::Top;
 use crate::client::{Error, Existing, remove_entry};
@@ -23,8 +22,8 @@ const SILENT_TIME: Duration = Duration::from_secs(1);
 impl Staging {
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
     /// target the time and the expiry of the saved directory, which are in `top`.
-    pub(super) async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
-        let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
+    pub(super) async fn finish_target(&self, top: &Top, interrupted: impl Future<Output = ()>) {
+        let Placement::Exchange { old, quota: target_quota } = &self.plan.placement else {
             // After a rename, the hidden directory is the target, and lacks only its expiry.
             return self.set_expiry(self.ino(), top.expiry).await;
         };
@@ -35,7 +34,7 @@ impl Staging {
         }
 
         let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
-        self.finish_quota(old_quota, top.quota, *keeps_quota).await;
+        self.finish_quota(old_quota, top.quota, *target_quota).await;
         tokio::select! {
             () = self.remove_old() => {}
             () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
@@ -54,22 +53,20 @@ impl Staging {
 
     /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
     /// now.
-    ///
-    /// If some nodes run a release without the commands for restores, the [`RestoreStep`]s, an ordinary command has
-    /// published the tree. That command cannot replace the quota, so that is done here.
-    async fn finish_quota(&self, old: Quota, saved: Quota, keeps_quota: bool) {
+    async fn finish_quota(&self, old: Quota, saved: Quota, target_quota: TargetQuota) {
         // If the archive of another program has no quota, that says nothing about the saved directory.
         let is_saved_known = self.plan.is_backup || saved.is_limited();
         if old == saved || !is_saved_known {
             return;
         }
-        let is_replaced = if keeps_quota {
-            false
-        } else if self.steps.has_restore_steps {
+        let is_replaced = match target_quota {
+            TargetQuota::Kept => false,
             // The entry that made the tree visible has set the quota.
-            true
-        } else {
-            self.steps.submit(Command::SetQuota { ino: self.plan.parent.ino, quota: saved }).await.is_ok()
+            TargetQuota::Replaced if self.steps.has_restore_steps => true,
+            // Some nodes run an earlier release, so an ordinary command has published the tree, and has set no quota.
+            TargetQuota::Replaced => {
+                self.steps.submit(Command::SetQuota { ino: self.plan.parent.ino, quota: saved }).await.is_ok()
+            }
         };
 
         let path = &self.plan.path;
@@ -122,28 +119,26 @@ impl Staging {
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
     }
 
-    /// Clean up after a failure: remove the hidden directory, unless `interrupted` comes first. Returns the error, with
-    /// what has become of the target. If it is unknown whether the tree was published, nothing is removed.
-    pub(super) async fn abandon(
-        &self,
-        Unpublished { error, is_unknown }: Unpublished,
-        interrupted: impl Future<Output = ()>,
-    ) -> Error {
+    /// Tell the user how to go on if it is unknown whether the tree was published. The hidden directory then stays.
+    pub(super) fn with_advice_for_unknown_outcome(&self, error: Error) -> Error {
         let path = &self.plan.path;
         let hidden_path = &self.hidden_path;
-        if is_unknown {
-            let advice = match self.existing {
-                Existing::Replace => "Repeating this restore is safe",
-                // --replace would delete files that this restore was told to keep.
-                Existing::Refuse | Existing::Keep => "If files are still missing, repeat this restore",
-            };
-            return error.and(&format!(
-                "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
-                 {path} is complete, delete any remainder with {}",
-                self.removal_command()
-            ));
-        }
+        let advice = match self.existing {
+            Existing::Replace => "Repeating this restore is safe",
+            // --replace would delete files that this restore was told to keep.
+            Existing::Refuse | Existing::Keep => "If files are still missing, repeat this restore",
+        };
+        error.and(&format!(
+            "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
+             {path} is complete, delete any remainder with {}",
+            self.removal_command()
+        ))
+    }
 
+    /// Delete the tree that was not published, unless `interrupted` comes first. Returns the restore's `error`, with
+    /// the remark that the target has not changed, and with how to delete what is left.
+    pub(super) async fn discard_tree(&self, error: Error, interrupted: impl Future<Output = ()>) -> Error {
+        let path = &self.plan.path;
         // This future never ends. It only prints its warning while the removal runs.
         let warn_if_slow = async {
             tokio::time::sleep(SILENT_TIME).await;
@@ -175,11 +170,11 @@ impl Staging {
         let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
 
-        // Creating and removing the hidden directory has changed the parent's modification time. The parent gets its
-        // former time back, unless others have changed its entries too. The version of a directory is the index of the
-        // last log entry that changed its names. The log entry that created the hidden directory gave its index to both
-        // directories, so the parent kept that version until the removal only if nobody else changed its names.
-        if parent_now.version == self.hidden.attributes.version {
+        // The version of a directory is the index of the last log entry that changed its names. The entry that created
+        // the hidden directory gave its index to both directories.
+        let is_parent_otherwise_unchanged = parent_now.version == self.hidden.attributes.version;
+        // Creating and removing the hidden directory has changed the parent's modification time.
+        if is_parent_otherwise_unchanged {
             self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
         }
         Ok(())

@@ -5,7 +5,7 @@
 //! upload, publishes the tree, and cleans up after a success or a failure.
 
 use super::hidden::Staging;
-use super::publish::Unpublished;
+use super::publish::FailedRestore;
 use crate::backup::restore::databases::Databases;
 use crate::backup::restore::upload::Top;
 use crate::client::{Error, Existing};
@@ -41,14 +41,15 @@ impl Staging {
         // The user cannot interrupt the publishing, whose reply tells whether the target has changed.
         let published = match loaded {
             Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
-            Err(error) => Err(Unpublished::certainly(error)),
+            Err(error) => Err(FailedRestore::TargetUnchanged(error)),
         };
         match published {
             Ok((names, top)) => {
-                self.finish(&top, observer.interrupted()).await;
+                self.finish_target(&top, observer.interrupted()).await;
                 Ok(names)
             }
-            Err(unpublished) => Err(self.abandon(unpublished, observer.interrupted()).await),
+            Err(FailedRestore::TargetUnchanged(error)) => Err(self.discard_tree(error, observer.interrupted()).await),
+            Err(FailedRestore::OutcomeUnknown(error)) => Err(self.with_advice_for_unknown_outcome(error)),
         }
     }
 

@@ -38,9 +38,16 @@ pub(super) enum Placement {
     Exchange {
         /// The attributes of the target before the restore.
         old: SavedAttributes,
-        /// The target keeps its quota, instead of getting that of the archive.
-        keeps_quota: bool,
+        quota: TargetQuota,
     },
+}
+
+/// What becomes of the quota of a target that exists.
+#[derive(Clone, Copy)]
+pub(super) enum TargetQuota {
+    Kept,
+    /// The target gets the quota of the saved directory.
+    Replaced,
 }
 
 impl Plan {
@@ -71,15 +78,16 @@ impl Plan {
         target: Attributes,
         is_backup: bool,
     ) -> Result<Plan, Failure> {
-        // The target keeps its quota in two cases. The archive of another program usually records no quota. And a
-        // client with a scoped certificate sees its directory as the root, whose quota the nodes forbid it to change.
-        let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
+        // A client with a scoped certificate sees its directory as the root, whose quota it may not change.
+        let is_top_of_scope = || client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT;
+        // The archive of another program usually records no quota.
+        let quota = if !is_backup || is_top_of_scope() { TargetQuota::Kept } else { TargetQuota::Replaced };
         let old = read_attributes(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
         Ok(Plan {
             path: path.clone(),
             old_names: entries.into_iter().map(|entry| entry.name).collect(),
-            placement: Placement::Exchange { old, keeps_quota },
+            placement: Placement::Exchange { old, quota },
             parent: target,
             parent_path: path.clone(),
             space: None,
@@ -107,16 +115,16 @@ impl Plan {
         })
     }
 
-    /// The directory at which to ask for the room in the quotas. A quota limits all that is below its directory, but
-    /// the restore may replace the target's own quota. So this is the target if it keeps its quota, and otherwise the
-    /// directory above the target. `None`: the target is the root and gets a new quota, so no present quota will apply.
+    /// The lowest directory whose present quota will apply to the restored tree, as do the quotas above it. There is no
+    /// such directory if the root gets a new quota.
     async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
-        let replaces_quota = matches!(self.placement, Placement::Exchange { keeps_quota: false, .. });
-        if !replaces_quota {
-            return Ok(Some(self.parent.ino));
+        match self.placement {
+            Placement::Rename(_) | Placement::Exchange { quota: TargetQuota::Kept, .. } => Ok(Some(self.parent.ino)),
+            Placement::Exchange { quota: TargetQuota::Replaced, .. } => match self.path.split() {
+                Some((above_target, _)) => Ok(Some(client.resolve(&above_target).await?.ino)),
+                None => Ok(None),
+            },
         }
-        let Some((above, _)) = self.path.split() else { return Ok(None) };
-        Ok(Some(client.resolve(&above).await?.ino))
     }
 
     /// After a restore, programs may still have replaced or deleted files open, and so not see the restored ones. The

@@ -8,77 +8,58 @@
 //!
 //! These commands are [`RestoreStep`]s. They identify the hidden directory by its parent `directory`, its `name` there,
 //! and its inode `inner`. If some nodes run a release without restore steps, ordinary commands rename or exchange.
-//!
-//! If the command gets no reply, it is unknown whether the target has changed.
 
 use super::hidden::Staging;
-use super::plan::{Placement, read_attributes};
+use super::plan::{Placement, TargetQuota, read_attributes};
 use crate::backup::nightly::record;
 use crate::backup::restore::upload::{ABOVE_QUOTA, TOO_MANY_NAMES, Top};
 use crate::client::{Error, ErrorKind};
 use crate::fs::*;
 use crate::proxy::Failure;
 
-/// Why the tree has not become visible.
-pub(super) struct Unpublished {
-    pub(super) error: Error,
+/// A restore that has failed, and what has become of its target.
+pub(super) enum FailedRestore {
+    TargetUnchanged(Error),
     /// The publishing command got no reply, so the tree may have become visible after all.
-    pub(super) is_unknown: bool,
-}
-
-impl Unpublished {
-    /// The tree is certainly not visible.
-    pub(super) fn certainly(error: Error) -> Unpublished {
-        Unpublished { error, is_unknown: false }
-    }
-}
-
-/// What [`Staging::try_merge`] has achieved.
-enum MergeOutcome {
-    Published,
-    /// The target is empty and so has no files to keep, or the nodes refuse the merge as too large or as unknown.
-    NeedsExchange,
+    OutcomeUnknown(Error),
 }
 
 impl Staging {
-    /// Make the tree visible, and explain a refusal to the user.
-    pub(super) async fn publish(&self, top: &Top) -> Result<(), Unpublished> {
+    /// Make the tree visible.
+    pub(super) async fn publish(&self, top: &Top) -> Result<(), FailedRestore> {
+        let published = match &self.plan.placement {
+            Placement::Rename(to) => self.rename(to, top.quota).await,
+            Placement::Exchange { .. } if self.only_adds() => self.add_missing_names().await,
+            Placement::Exchange { quota: TargetQuota::Kept, .. } => self.replace_entries(None).await,
+            Placement::Exchange { quota: TargetQuota::Replaced, .. } => self.replace_entries(Some(top.quota)).await,
+        };
+        published.map_err(|failure| match failure {
+            Failure::Unknown => FailedRestore::OutcomeUnknown(self.explain(&failure)),
+            _ => FailedRestore::TargetUnchanged(self.explain(&failure)),
+        })
+    }
+
+    /// The error for the user if the publishing has failed.
+    fn explain(&self, failure: &Failure) -> Error {
         let path = &self.plan.path;
-        let why = match self.try_publish(top.quota).await {
-            Ok(()) => return Ok(()),
-            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if self.only_adds() => {
+        let why = match failure {
+            Failure::Refused(Refusal::TOO_MUCH_WORK) if self.only_adds() => {
                 "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
                  directory, without --missing"
             }
-            Err(Failure::Refused(Refusal::Unsupported)) if self.only_adds() => {
+            Failure::Refused(Refusal::Unsupported) if self.only_adds() => {
                 "some nodes run a release before 0.6.0; upgrade them"
             }
-            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) => TOO_MANY_NAMES,
+            Failure::Refused(Refusal::TOO_MUCH_WORK) => TOO_MANY_NAMES,
             // When names are only added, the quotas of the target and below it apply too, and not only those above it.
-            Err(Failure::Refused(Refusal::QuotaExceeded)) if self.only_adds() => {
+            Failure::Refused(Refusal::QuotaExceeded) if self.only_adds() => {
                 let why = "the missing files would exceed a quota (see `keelfs quota`)";
-                return Err(Unpublished::certainly(Error::new(ErrorKind::QuotaExceeded, why).during("restore", path)));
+                return Error::new(ErrorKind::QuotaExceeded, why).during("restore", path);
             }
-            Err(Failure::Refused(Refusal::QuotaExceeded)) => ABOVE_QUOTA,
-            Err(failure) => {
-                return Err(Unpublished {
-                    error: Error::call("restore", path, &failure),
-                    is_unknown: failure == Failure::Unknown,
-                });
-            }
+            Failure::Refused(Refusal::QuotaExceeded) => ABOVE_QUOTA,
+            _ => return Error::call("restore", path, failure),
         };
-        Err(Unpublished::certainly(Error::other(format!("cannot restore {path}: {why}"))))
-    }
-
-    /// Send the command that makes the tree visible. `quota` is that of the saved directory.
-    async fn try_publish(&self, quota: Quota) -> Result<(), Failure> {
-        match &self.plan.placement {
-            Placement::Rename(to) => self.rename(to, quota).await,
-            Placement::Exchange { keeps_quota, .. } => {
-                let new_quota = if *keeps_quota { None } else { Some(quota) };
-                self.merge_or_exchange(new_quota).await
-            }
-        }
+        Error::other(format!("cannot restore {path}: {why}"))
     }
 
     /// Give the hidden directory the saved `quota`, and then the target's name, `to`.
@@ -104,19 +85,38 @@ impl Staging {
         self.steps.submit(command).await
     }
 
-    /// Put the tree into the existing target. Without a `new_quota`, the target keeps its own.
-    async fn merge_or_exchange(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
-        let inner = self.ino();
-        if !self.only_adds() {
-            // The target will get the attributes of the hidden directory. The root has extended attributes that record
-            // the nightly backups, and these must survive the restore. So copy them to the hidden directory.
-            let target_now = read_attributes(&self.steps.client, &self.plan.parent).await?;
-            record::copy(&self.steps.client, target_now.xattrs, inner).await?;
+    /// Add the names that the existing target lacks. The target keeps its quota. If the merge is refused, no exchange
+    /// may follow, because it would remove the existing names.
+    async fn add_missing_names(&self) -> Result<(), Failure> {
+        self.merge(None).await
+    }
+
+    /// Replace the entries of the existing target. Without a `new_quota`, the target keeps its own.
+    async fn replace_entries(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
+        self.preserve_nightly_records().await?;
+        // A merge keeps the inodes of unchanged files, but an empty target has none.
+        if self.plan.old_names.is_empty() {
+            return self.exchange(new_quota).await;
         }
-        match self.try_merge(new_quota).await? {
-            MergeOutcome::Published => Ok(()),
-            MergeOutcome::NeedsExchange => self.exchange(new_quota).await,
-        }
+
+        let why = match self.merge(new_quota).await {
+            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) => "it is too large to compare in one step",
+            Err(Failure::Refused(Refusal::Unsupported)) => "some nodes run a release before 0.6.0",
+            merged => return merged,
+        };
+        (self.warn)(&format!(
+            "replacing all directories and files below {}, also unchanged ones, because {why}; afterwards, restart the \
+             containers and programs that use them",
+            self.plan.path
+        ));
+        self.exchange(new_quota).await
+    }
+
+    /// The root has extended attributes that record the nightly backups, and these must survive the restore. The target
+    /// will get the attributes of the hidden directory, so copy the records there.
+    async fn preserve_nightly_records(&self) -> Result<(), Failure> {
+        let target_now = read_attributes(&self.steps.client, &self.plan.parent).await?;
+        record::copy(&self.steps.client, target_now.xattrs, self.ino()).await
     }
 
     async fn exchange(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
@@ -131,32 +131,14 @@ impl Staging {
         self.steps.submit(command).await
     }
 
-    /// Try to publish the tree with a merge, which keeps the inodes of unchanged files.
-    ///
-    /// If only missing names are restored, no exchange may follow, because it would remove the existing names.
-    /// The target then also keeps its quota.
-    async fn try_merge(&self, new_quota: Option<Quota>) -> Result<MergeOutcome, Failure> {
-        let only_adds = self.only_adds();
-        if self.plan.old_names.is_empty() && !only_adds {
-            return Ok(MergeOutcome::NeedsExchange);
-        }
+    async fn merge(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
         let merge = RestoreStep::Merge {
             directory: self.plan.parent.ino,
             name: self.hidden.name.clone(),
             inner: self.ino(),
-            quota: if only_adds { None } else { new_quota },
-            only_adds,
+            quota: new_quota,
+            only_adds: self.only_adds(),
         };
-        let why = match self.steps.submit(Command::Restore(merge)).await {
-            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if !only_adds => "it is too large to compare in one step",
-            Err(Failure::Refused(Refusal::Unsupported)) if !only_adds => "some nodes run a release before 0.6.0",
-            merged => return merged.map(|()| MergeOutcome::Published),
-        };
-        (self.warn)(&format!(
-            "replacing all directories and files below {}, also unchanged ones, because {why}; afterwards, restart the \
-             containers and programs that use them",
-            self.plan.path
-        ));
-        Ok(MergeOutcome::NeedsExchange)
+        self.steps.submit(Command::Restore(merge)).await
     }
 }
