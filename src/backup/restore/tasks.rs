@@ -95,6 +95,15 @@ impl Tasks {
         Ok(self.first + self.running.len() as u64 - 1)
     }
 
+    /// As [`Tasks::start`], for a task that holds no data.
+    pub async fn start_without_data(
+        &mut self,
+        path: Vec<u8>,
+        task: impl Future<Output = Result<(), Failure>> + Send + 'static,
+    ) -> Result<u64, Failed> {
+        self.start(path, 0, task).await
+    }
+
     /// Wait until the task with this number and all earlier ones have ended. Returns the first failure among them.
     pub async fn wait_for(&mut self, number: u64) -> Result<(), Failed> {
         while self.first <= number {

@@ -31,8 +31,11 @@ impl Upload {
             MemberKind::Directory { names } => {
                 let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
                 self.directories[directory].metadata = SavedAttributes::of(&member);
-                // In an incremental backup, a directory lists all its `names`. Its other entries have been deleted.
-                return self.remove_unlisted(directory, names.as_deref()).await;
+                // Only in an incremental backup does a directory list its names.
+                if let Some(names) = names {
+                    self.remove_unlisted(directory, names).await?;
+                }
+                return Ok(());
             }
             MemberKind::Link { to } => return self.link(&member.path, to).await,
             MemberKind::File(_) => NewNode::File,
@@ -52,15 +55,15 @@ impl Upload {
 
     /// After the last archive: give the directories their attributes, and then set all deadlines.
     pub async fn finish(mut self) -> Result<Top, Failed> {
-        let top = self.take_top()?;
+        let top = self.split_off_target_attributes()?;
         let deadlines = self.finish_directories().await?;
         self.tasks.wait_for_all().await?;
 
         for (ino, expiry) in deadlines {
             let steps = self.steps.clone();
             let task = async move { steps.submit(Command::SetExpiry { ino, expiry }).await };
-            // The task has no path to show in errors, and holds 0 bytes of data.
-            self.tasks.start(Vec::new(), 0, task).await?;
+            let no_path_for_errors = Vec::new();
+            self.tasks.start_without_data(no_path_for_errors, task).await?;
         }
         self.tasks.wait_for_all().await?;
         Ok(top)
@@ -71,7 +74,7 @@ impl Upload {
     ///
     /// The modification time is returned too, so that the caller can set it last. The hidden directory may be inside
     /// the target, and removing it from there changes the target's time.
-    fn take_top(&mut self) -> Result<Top, Failed> {
+    fn split_off_target_attributes(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
         // An error names the path within the archive, which is empty for the top directory.
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
@@ -119,7 +122,7 @@ impl Upload {
                 }
                 metadata.apply(&steps, ino).await
             };
-            self.tasks.start(directory.path.clone(), 0, task).await?;
+            self.tasks.start_without_data(directory.path.clone(), task).await?;
         }
         Ok(deadlines)
     }

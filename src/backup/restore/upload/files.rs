@@ -86,7 +86,7 @@ impl Upload {
             writes.wait().await;
             metadata.apply(&steps, *ino.wait().await).await
         };
-        self.files[file].last_task = self.tasks.start(path, 0, task).await?;
+        self.files[file].last_task = self.tasks.start_without_data(path, task).await?;
         Ok(())
     }
 
@@ -155,7 +155,7 @@ impl Upload {
             let at = new_name.make_free(&steps).await?;
             steps.link(ino, at).await
         };
-        self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
+        self.files[file].last_task = self.tasks.start_without_data(path.into(), task).await?;
         Ok(())
     }
 }

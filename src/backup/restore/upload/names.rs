@@ -27,8 +27,14 @@ const TOO_DEEP: &str =
 pub(super) struct NewName {
     parent: Created,
     name: Name,
-    /// An earlier file still has the name in the cluster, so the task must unlink that file first.
-    needs_unlink: bool,
+    state: NameState,
+}
+
+/// What a name refers to in the cluster, before its task runs.
+enum NameState {
+    Free,
+    /// The task must first unlink this earlier file.
+    TakenByFile,
 }
 
 /// What [`Upload::ensure_directory`] does if a file has the very path of the directory.
@@ -42,8 +48,9 @@ impl NewName {
     /// Wait until the directory exists, and remove the file that still has the name. Returns the name, now free.
     pub(super) async fn make_free(self, steps: &StepSender) -> Result<Location, Failure> {
         let location = Location { parent: *self.parent.wait().await, name: self.name };
-        if self.needs_unlink {
-            steps.unlink(location.clone()).await?;
+        match self.state {
+            NameState::Free => {}
+            NameState::TakenByFile => steps.unlink(location.clone()).await?,
         }
         Ok(location)
     }
@@ -55,7 +62,7 @@ impl Upload {
     pub(super) async fn name_file(&mut self, path: &[u8], file: usize) -> Result<NewName, Failed> {
         let parent_end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
         let parent = self.ensure_directory(&path[..parent_end], IfFile::Fail).await?;
-        self.enter(parent, path, Child::File(file)).await
+        self.insert_entry(parent, path, Child::File(file)).await
     }
 
     /// The position of the directory at this path. It is created if it is missing, and so are those above it.
@@ -66,7 +73,8 @@ impl Upload {
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             let slash = usize::from(end > 0);
             end += slash + name.len();
-            let may_replace_file = if_file == IfFile::Replace && end == path.len();
+            let rest = &path[end..];
+            let may_replace_file = if_file == IfFile::Replace && rest.is_empty();
             at = match self.directories[at].entries.get(name) {
                 Some(Child::Directory(subdirectory)) => *subdirectory,
                 Some(Child::File(_)) if !may_replace_file => {
@@ -75,9 +83,8 @@ impl Upload {
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
-                // The directory must be created, and so must all directories in the rest of the path, `path[end..]`.
-                // That rest is limited, so that a single member cannot create any number of directories.
-                _ if path.len() - end > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
+                // All directories in the rest are missing too, and one member must not create any number of them.
+                _ if rest.len() > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
         }
@@ -90,7 +97,7 @@ impl Upload {
         let ino = Created::default();
         let metadata = SavedAttributes::of_new_directory();
         self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
-        let new_name = self.enter(parent, path, Child::Directory(directory)).await?;
+        let new_name = self.insert_entry(parent, path, Child::Directory(directory)).await?;
 
         let steps = self.steps.clone();
         let task = async move {
@@ -100,13 +107,12 @@ impl Upload {
             let _ = ino.set(made.ino);
             Ok(())
         };
-        // The 0 is the number of bytes of data that the task keeps in memory.
-        self.tasks.start(path.into(), 0, task).await?;
+        self.tasks.start_without_data(path.into(), task).await?;
         Ok(directory)
     }
 
     /// Enter a child into its parent in memory, under the last name of this path. The caller's task creates the name.
-    async fn enter(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
+    async fn insert_entry(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         // The name is invalid if the path is empty, which means that a file is to be the top of the tree.
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
@@ -117,47 +123,46 @@ impl Upload {
             self.headroom = None;
         }
         self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
-        self.vacate(parent, valid, old).await
+        match old {
+            Some(old) => self.begin_removal(parent, valid, old).await,
+            None => Ok(NewName { parent: self.directories[parent].ino.clone(), name: valid, state: NameState::Free }),
+        }
     }
 
-    /// Prepare the removal of `old`, the child that has had this name so far.
-    ///
-    /// For a file, this waits until all tasks on the file have ended, and leaves the unlink to the caller's task.
-    /// For a directory, it waits for all tasks, because any of them may work below the directory, and then removes the
-    /// directory with its content.
-    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<NewName, Failed> {
+    /// Begin to remove `old`, the child that has had this name so far. A directory is removed at once, with its
+    /// content. The unlink of a file is left to the caller's task.
+    async fn begin_removal(&mut self, parent: usize, name: Name, old: Child) -> Result<NewName, Failed> {
         let parent = self.directories[parent].ino.clone();
-        match old {
-            None => {}
-            Some(Child::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
-            Some(Child::Directory(directory)) => {
+        let state = match old {
+            Child::File(file) => {
+                self.tasks.wait_for(self.files[file].last_task).await?;
+                NameState::TakenByFile
+            }
+            Child::Directory(directory) => {
+                // Any task may work below the directory.
                 self.tasks.wait_for_all().await?;
                 let Directory { ino, path, .. } = &self.directories[directory];
                 let removed = remove_directory(&self.steps.client, &parent, &name, ino).await;
                 removed.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
+                NameState::Free
             }
-        }
-        Ok(NewName { parent, name, needs_unlink: matches!(old, Some(Child::File(_))) })
+        };
+        Ok(NewName { parent, name, state })
     }
 
     /// In an incremental backup, a directory lists all its `names`. Remove the directory's other entries, because they
-    /// were deleted after the previous backup. Other archives have no such list.
-    pub(super) async fn remove_unlisted(
-        &mut self,
-        directory: usize,
-        names: Option<&[ListedName]>,
-    ) -> Result<(), Failed> {
-        let Some(names) = names else { return Ok(()) };
+    /// were deleted after the previous backup.
+    pub(super) async fn remove_unlisted(&mut self, directory: usize, names: &[ListedName]) -> Result<(), Failed> {
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
         let deleted: Vec<_> =
             self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
         for (name, old) in deleted {
-            // This cannot fail, because `enter` admits only valid names.
+            // This cannot fail, because `insert_entry` admits only valid names.
             let Ok(name) = Name::new(&name) else { continue };
-            let vacated = self.vacate(directory, name, Some(old)).await?;
+            let unlisted = self.begin_removal(directory, name, old).await?;
             let steps = self.steps.clone();
-            let task = async move { vacated.make_free(&steps).await.map(drop) };
-            self.tasks.start(self.directories[directory].path.clone(), 0, task).await?;
+            let task = async move { unlisted.make_free(&steps).await.map(drop) };
+            self.tasks.start_without_data(self.directories[directory].path.clone(), task).await?;
         }
         Ok(())
     }
