@@ -31,6 +31,30 @@ pub enum JournalNames {
     Certain,
 }
 
+/// Which journals of a database file count.
+#[derive(Clone, Copy)]
+pub enum JournalAge {
+    Any,
+    WrittenAfter(LogIndex),
+}
+
+impl JournalAge {
+    fn includes(self, journal: &Attributes) -> bool {
+        match self {
+            JournalAge::Any => journal.version > LogIndex(0),
+            JournalAge::WrittenAfter(index) => journal.version > index,
+        }
+    }
+}
+
+/// The name that shows that a database exists, for the databases that are directories.
+enum Marker {
+    /// This name, in the same directory as the journal.
+    Beside(&'static str),
+    /// The journal directory. Its database deletes old files in it, and while it exists, none may come back.
+    JournalItself,
+}
+
 /// Looks for databases and journals in one tree, and caches what it has looked up.
 pub struct Journals<'a> {
     client: &'a Client,
@@ -61,11 +85,24 @@ impl<'a> Journals<'a> {
         self.found.insert(path.as_bytes().into(), Some(file));
     }
 
-    /// Why a regular file that was saved at the log index `since` must not be restored to this path. `None`: it may be.
-    ///
-    /// This covers the databases that are one file. The restored file must be neither the journal of a database that
-    /// exists, nor a database whose journal has been written after `since`.
-    pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
+    /// The reason, if there is one, why restoring an inode of this `kind` to this path would damage a database.
+    pub async fn conflict(
+        &mut self,
+        path: &TreePath,
+        kind: FileKind,
+        names: JournalNames,
+        age: JournalAge,
+    ) -> Result<Option<String>, Failure> {
+        // A journal directory may contain inodes of any kind, whereas a database file and its journal are regular.
+        match self.conflict_of_directory(path, names).await? {
+            None if kind == FileKind::File => self.conflict_of_file(path, age).await,
+            conflict => Ok(conflict),
+        }
+    }
+
+    /// As [`Journals::conflict`], only for the databases that are one file. The restored file must be neither the
+    /// journal of a database that exists, nor a database that has a journal of this `age`.
+    pub async fn conflict_of_file(&mut self, path: &TreePath, age: JournalAge) -> Result<Option<String>, Failure> {
         let Some((directory, name)) = path.split() else { return Ok(None) };
         // If the name ends like that of a journal, the rest of it would be the name of the database.
         let database_names =
@@ -76,47 +113,43 @@ impl<'a> Journals<'a> {
             }
         }
         // The file may also be a database itself.
-        let journal = self.journal_of(path, since).await?;
+        let journal = self.journal_of(path, age).await?;
         Ok(journal.map(|journal| format!("it is a database, and its newer journal {journal} still exists")))
     }
 
-    /// The path of a journal of this database file, if that journal is not empty and was written after the log index
-    /// `since`. With the index 0, a journal of any age is found.
-    pub async fn journal_of(&mut self, database: &TreePath, since: LogIndex) -> Result<Option<TreePath>, Failure> {
+    /// The path of a journal of this database file, if that journal is not empty and has this `age`.
+    pub async fn journal_of(&mut self, database: &TreePath, age: JournalAge) -> Result<Option<TreePath>, Failure> {
         let Some((directory, name)) = database.split() else { return Ok(None) };
         for journal in JOURNAL_SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
-            if self.file(&journal).await?.is_some_and(|found| found.size > 0 && found.version > since) {
+            if self.file(&journal).await?.is_some_and(|found| found.size > 0 && age.includes(&found)) {
                 return Ok(Some(journal));
             }
         }
         Ok(None)
     }
 
-    /// Why nothing must be restored to this path. `None`: it may be.
-    ///
-    /// This covers the databases that are directories. The path must not be the journal of such a database, nor lie
-    /// below that journal, while the database exists.
-    pub async fn conflict_of_directory(
-        &mut self,
-        path: &TreePath,
-        names: JournalNames,
-    ) -> Result<Option<String>, Failure> {
+    /// As [`Journals::conflict`], only for the databases that are directories. The path must not be the journal of such
+    /// a database, nor lie below that journal, while the database exists.
+    async fn conflict_of_directory(&mut self, path: &TreePath, names: JournalNames) -> Result<Option<String>, Failure> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
-            let marker = str::from_utf8(name).ok().and_then(marker_beside);
-            // `wal` and `appendonlydir` are their own markers, and count only with `JournalNames::All`.
-            let marker = marker.filter(|marker| names == JournalNames::All || marker.as_bytes() != name);
-            if let Some(marker) = marker {
-                let has_database = self.find(&directory.join(marker.as_bytes())).await?.is_some();
-                if has_database {
-                    return Ok(Some(format!(
-                        "it belongs to the journal of the database in {directory}, which still exists"
-                    )));
-                }
+            let is_journal_of_existing_database = match str::from_utf8(name).ok().and_then(marker_of_journal) {
+                Some(Marker::Beside(marker)) => self.exists(&directory.join(marker.as_bytes())).await?,
+                Some(Marker::JournalItself) if names == JournalNames::All => self.exists(&directory.join(name)).await?,
+                Some(Marker::JournalItself) | None => false,
+            };
+            if is_journal_of_existing_database {
+                return Ok(Some(format!(
+                    "it belongs to the journal of the database in {directory}, which still exists"
+                )));
             }
             at = directory;
         }
         Ok(None)
+    }
+
+    async fn exists(&mut self, path: &TreePath) -> Result<bool, Failure> {
+        Ok(self.find(path).await?.is_some())
     }
 
     /// The regular file at this path, if there is one.
@@ -144,22 +177,21 @@ impl<'a> Journals<'a> {
     }
 }
 
-/// If this is the name of a journal in a database's directory, returns the name of its marker in the same directory.
-fn marker_beside(name: &str) -> Option<&str> {
+/// The marker of the database, if this is the name of a journal in a database's directory.
+fn marker_of_journal(name: &str) -> Option<Marker> {
     let is_numbered_log = name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok());
     match name {
         // PostgreSQL
-        "pg_wal" | "pg_xlog" => Some("PG_VERSION"),
+        "pg_wal" | "pg_xlog" => Some(Marker::Beside("PG_VERSION")),
         // MySQL and MariaDB
-        "#innodb_redo" | "ib_logfile0" | "ib_logfile1" => Some("ibdata1"),
-        _ if name.starts_with("aria_log.") => Some("aria_log_control"),
+        "#innodb_redo" | "ib_logfile0" | "ib_logfile1" => Some(Marker::Beside("ibdata1")),
+        _ if name.starts_with("aria_log.") => Some(Marker::Beside("aria_log_control")),
         // MongoDB
-        "journal" => Some("WiredTiger"),
+        "journal" => Some(Marker::Beside("WiredTiger")),
         // LevelDB and RocksDB
-        _ if is_numbered_log => Some("CURRENT"),
-        // InfluxDB, Prometheus, etcd and Redis keep this directory, and delete old files in it. So the directory is its
-        // own marker: while it exists, no old file may come back into it.
-        "wal" | "appendonlydir" => Some(name),
+        _ if is_numbered_log => Some(Marker::Beside("CURRENT")),
+        // InfluxDB, Prometheus, etcd and Redis
+        "wal" | "appendonlydir" => Some(Marker::JournalItself),
         _ => None,
     }
 }

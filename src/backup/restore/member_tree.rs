@@ -13,9 +13,25 @@ use std::collections::HashSet;
 /// its position in the archive, and the tree stores that value under the member's path. A hard link gets the value of
 /// the file to which it links.
 pub struct MemberTree<T> {
-    /// The keys are paths from the *top*, the directory that was saved, whose own path is empty. The value is `None`
-    /// for a directory that has members below it, but no member of its own.
-    pub names: PathMap<Option<T>>,
+    /// The keys are paths from the *top*, the directory that was saved, whose own path is empty.
+    pub names: PathMap<Described<T>>,
+}
+
+/// What the archives say about a name.
+pub enum Described<T> {
+    /// It has a member, for which the caller gave this value.
+    Member(T),
+    /// It has no member of its own, but there are members below it.
+    ImpliedDirectory,
+}
+
+impl<T> Described<T> {
+    fn member(&self) -> Option<&T> {
+        match self {
+            Described::Member(value) => Some(value),
+            Described::ImpliedDirectory => None,
+        }
+    }
 }
 
 impl<T> Default for MemberTree<T> {
@@ -27,48 +43,52 @@ impl<T> Default for MemberTree<T> {
 impl<T: Clone> MemberTree<T> {
     /// Apply the next member. Fails if it is a link to a file that is not in the tree.
     pub fn add(&mut self, path: Vec<u8>, kind: &MemberKind, value: T) -> Result<(), Failed> {
-        // Add the directories above the member, as far as they are missing.
-        for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
-            if self.names.contains_key(parent) {
-                break;
-            }
-            self.names.insert(parent.into(), None);
-        }
-
-        // Remove what the member deletes below its path.
+        self.add_missing_parents(&path);
         match kind {
             // Only the directories of an incremental backup list their names. Any other directory deletes nothing.
             MemberKind::Directory { names: None } => {}
-            MemberKind::Directory { names: Some(listed) } => self.keep_only(&path, listed),
+            MemberKind::Directory { names: Some(listed) } => self.remove_unlisted(&path, listed),
             // The member is no directory, but may replace one. Then nothing remains below the path.
-            _ => self.keep_only(&path, &[]),
+            _ => self.remove_unlisted(&path, &[]),
         }
 
         let value = match kind {
             MemberKind::Link { to } => self.member(to).cloned().ok_or_else(|| Failed::link(&path, to))?,
             _ => value,
         };
-        self.names.insert(path, Some(value));
+        self.names.insert(path, Described::Member(value));
         Ok(())
     }
 
-    /// The value of the member at this path. `None`: the path does not exist, or is a directory without a member.
+    fn add_missing_parents(&mut self, path: &[u8]) {
+        for parent in std::iter::successors(parent_of(path), |path| parent_of(path)) {
+            if self.names.contains_key(parent) {
+                break;
+            }
+            self.names.insert(parent.into(), Described::ImpliedDirectory);
+        }
+    }
+
+    /// The value of the member at this path, if there is one.
     fn member(&self, path: &[u8]) -> Option<&T> {
-        self.names.get(path)?.as_ref()
+        self.names.get(path)?.member()
     }
 
     /// As [`MemberTree::member`], for changing the value.
     pub fn member_mut(&mut self, path: &[u8]) -> Option<&mut T> {
-        self.names.get_mut(path)?.as_mut()
+        match self.names.get_mut(path)? {
+            Described::Member(value) => Some(value),
+            Described::ImpliedDirectory => None,
+        }
     }
 
     /// The values of all names that have a member.
     pub fn members(&self) -> impl Iterator<Item = &T> {
-        self.names.values().filter_map(Option::as_ref)
+        self.names.values().filter_map(Described::member)
     }
 
     /// All names below a directory, by their paths from there.
-    pub fn below(&self, directory: &[u8]) -> impl Iterator<Item = (&[u8], &Option<T>)> {
+    pub fn below(&self, directory: &[u8]) -> impl Iterator<Item = (&[u8], &Described<T>)> {
         let prefix = prefix_of(directory);
         // The map is sorted, so the paths with this prefix are adjacent, and end at the first path without it. If
         // `directory` is the top, the range begins with the top's own empty path, which must be skipped.
@@ -77,7 +97,7 @@ impl<T: Clone> MemberTree<T> {
     }
 
     /// Remove the entries of a directory that are not `listed`, with all below them.
-    fn keep_only(&mut self, directory: &[u8], listed: &[ListedName]) {
+    fn remove_unlisted(&mut self, directory: &[u8], listed: &[ListedName]) {
         let kept: HashSet<&[u8]> = listed.iter().map(|entry| &entry.name[..]).collect();
         let is_kept = |path: &[u8]| kept.contains(first_name(path));
         let prefix = prefix_of(directory);

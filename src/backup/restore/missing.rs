@@ -11,7 +11,7 @@
 //! The *target* is the place in the live tree to which the names are restored. A *source* is an inode in the snapshot.
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
-use super::journals::{JournalNames, Journals};
+use super::journals::{JournalAge, JournalNames, Journals};
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use crate::proxy::{Failure, ask};
@@ -37,72 +37,95 @@ pub struct Target<'a> {
     pub path: &'a TreePath,
     /// What is at the path now.
     pub found: Option<Attributes>,
-    /// The log index of the snapshot, if the tree is restored to the path that it had in the snapshot. `None`: it is
-    /// restored to another path, so the live files there have no history in common with the sources.
-    pub since: Option<LogIndex>,
+    pub destination: Destination,
+}
+
+/// How the target's path relates to the path that the restored tree has in the snapshot.
+#[derive(Clone, Copy)]
+pub enum Destination {
+    /// It is the same path. The live files there descend from those in the snapshot, whose log index tells which of
+    /// them have changed since.
+    FormerPath { snapshot: LogIndex },
+    /// The live files there have no history in common with the sources.
+    OtherPath,
+}
+
+impl Destination {
+    pub fn is_former_path(self) -> bool {
+        matches!(self, Destination::FormerPath { .. })
+    }
+
+    /// The live journals beside which no database may be restored.
+    pub fn conflicting_journals(self) -> JournalAge {
+        match self {
+            Destination::FormerPath { snapshot } => JournalAge::WrittenAfter(snapshot),
+            // A live journal there belongs to another database.
+            Destination::OtherPath => JournalAge::Any,
+        }
+    }
 }
 
 impl Missing {
     /// Choose the names that come back. `old` has all names of the snapshot's tree, by their paths from its top.
     pub async fn of(old: &PathMap<Attributes>, target: Target<'_>) -> Result<Missing> {
-        let Target { client, path: top, found: live_top, since } = target;
-        let live = list(client, live_top).await?;
-        let mut journals = Journals::knowing(client, top, live.iter());
-
-        // A database must not come back beside a live journal that was written after the snapshot. At another path than
-        // the former one, a live journal belongs to another database, whatever its age. The index 0 makes every journal
-        // count as newer.
-        let saved_at = since.unwrap_or(LogIndex(0));
-
-        // The paths are sorted, so each directory is decided before the names in it.
+        let live = list(target.client, target.found).await?;
+        let mut journals = Journals::knowing(target.client, target.path, live.iter());
         let mut missing = Missing::default();
-        for (path, source) in old.iter().filter(|(path, _)| !live.contains_key(*path)) {
-            if !missing.has_directory_for(path, &live) {
-                continue;
-            }
-            let full_path = top.join(path);
-            // Some databases are a directory, as PostgreSQL's is, and their journal may contain names of any kind.
-            let mut conflict = journals.conflict_of_directory(&full_path, JournalNames::All).await?;
-            // Other databases are one file with a journal beside it, as SQLite's is. Both are regular files.
-            if conflict.is_none() && source.kind == FileKind::File {
-                conflict = journals.conflict_of_file(&full_path, saved_at).await?;
-            }
-            match conflict {
-                Some(why) => missing.left_out.push((full_path, why)),
-                None => {
-                    missing.restored.insert(path.clone(), *source);
-                }
-            }
-        }
+        missing.choose_names(old, &live, &target, &mut journals).await?;
         if missing.restored.is_empty() {
             return Ok(missing);
         }
 
-        // Compare the names in the target with the snapshot. A new or changed file makes the result mixed.
-        //
-        // An unchanged file whose source has further names is the file to which the missing ones among these are
-        // linked. It may be the same inode as the source, or an equal copy that has taken its place. But if the target
-        // is not the former path, an equal file is unrelated to the source, and gets no links.
-        let is_at_former_path = since.is_some();
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
-        let detector = ChangeDetector::of(client, old_top, live_top.as_ref()).await?;
+        let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
         for (path, found) in &live {
             match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
-                Some(source) if has_links(source) && is_at_former_path => {
-                    missing.links.insert(source.ino, found.ino);
-                }
-                Some(_) => {}
+                Some(source) => missing.link_to_unchanged(source, found, target.destination),
+                // The live file is new, or has changed.
                 None => missing.is_mixed = true,
             }
         }
 
         // The remaining name of a file with hard links may also be outside the target, or the file may have changed.
         // The comparison of paths finds neither, so look for such files by their inode numbers.
-        if let Some(since) = since {
-            let newer = missing.link_to_originals(client, since).await?;
-            missing.leave_out_conflicts_with(&newer, journals, top, since).await?;
+        if let Destination::FormerPath { snapshot } = target.destination {
+            let newer = missing.link_to_originals(target.client, snapshot).await?;
+            missing.leave_out_conflicts_with(&newer, journals, target.path, snapshot).await?;
         }
         Ok(missing)
+    }
+
+    /// Add each name that the `live` tree lacks to `restored`, or to `left_out` if it would damage a database.
+    async fn choose_names(
+        &mut self,
+        old: &PathMap<Attributes>,
+        live: &PathMap<Attributes>,
+        target: &Target<'_>,
+        journals: &mut Journals<'_>,
+    ) -> Result<(), Failure> {
+        let age = target.destination.conflicting_journals();
+        // The paths are sorted, so each directory is decided before the names in it.
+        for (path, source) in old.iter().filter(|(path, _)| !live.contains_key(*path)) {
+            if !self.has_directory_for(path, live) {
+                continue;
+            }
+            let full_path = target.path.join(path);
+            match journals.conflict(&full_path, source.kind, JournalNames::All, age).await? {
+                Some(why) => self.left_out.push((full_path, why)),
+                None => {
+                    self.restored.insert(path.clone(), *source);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Let the missing names of `source` become hard links to the live file `unchanged`, which is the same inode, or an
+    /// equal copy that has taken its place. At another path than the former one, an equal file is unrelated.
+    fn link_to_unchanged(&mut self, source: &Attributes, unchanged: &Attributes, destination: Destination) {
+        if has_links(source) && destination.is_former_path() {
+            self.links.insert(source.ino, unchanged.ino);
+        }
     }
 
     /// Whether the parent of this path is a directory after the restore. The top has no parent, and needs none.
@@ -169,7 +192,7 @@ impl Missing {
             }
         }
         for path in copies {
-            if let Some(why) = journals.conflict_of_file(&top.join(&path), since).await? {
+            if let Some(why) = journals.conflict_of_file(&top.join(&path), JournalAge::WrittenAfter(since)).await? {
                 self.restored.remove(&path);
                 self.left_out.push((top.join(&path), why));
             }
@@ -187,22 +210,33 @@ impl Missing {
             after = page.last()?.ino;
             for usage in page {
                 let Ok(directory) = TreePath::new(&usage.path) else { continue };
-                let mut added_files = 0;
-                let mut added_bytes = 0;
-                for (path, file) in &self.restored {
-                    if top.join(path).as_ref().starts_with(&directory) {
-                        added_files += 1;
-                        added_bytes += file.allocated;
-                    }
-                }
-                if exceeds(usage.quota.files, usage.files, added_files)
-                    || exceeds(usage.quota.bytes, usage.bytes, added_bytes)
+                let added = self.added_below(&directory, top);
+                if exceeds(usage.quota.files, usage.files, added.files)
+                    || exceeds(usage.quota.bytes, usage.bytes, added.bytes)
                 {
                     return Some(directory);
                 }
             }
         }
     }
+
+    /// What the names that come back at the target `top` add at and below `directory`.
+    fn added_below(&self, directory: &TreePath, top: &TreePath) -> Added {
+        let mut added = Added { files: 0, bytes: 0 };
+        for (path, file) in &self.restored {
+            if top.join(path).as_ref().starts_with(directory) {
+                added.files += 1;
+                added.bytes += file.allocated;
+            }
+        }
+        added
+    }
+}
+
+/// What a restore adds to the usage of a quota.
+struct Added {
+    files: u64,
+    bytes: u64,
 }
 
 /// Whether an addition does not fit into a limit. Adding nothing always fits, even if the limit is already exceeded.

@@ -5,7 +5,7 @@
 //! counts as unchanged if it has the same attributes as its member, and its data has the same hash.
 
 use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
-use super::member_tree::MemberTree;
+use super::member_tree::{Described, MemberTree};
 use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
 use crate::archive::{Content, Item, Member, MemberKind, Segment};
@@ -21,8 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 /// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
 #[derive(Default)]
 pub struct Preview {
-    /// The restored tree so far. Its map `names` has an `Option<HashedMember>` for each path, which is `None` for a
-    /// directory that has members below it, but no member of its own.
+    /// The restored tree so far.
     tree: MemberTree<HashedMember>,
     open: Option<OpenFile>,
 }
@@ -93,36 +92,49 @@ impl Preview {
     pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
         self.close_file();
         // The restored tree has a top, even if no member describes it.
-        self.tree.names.entry(Vec::new()).or_default();
+        self.tree.names.entry(Vec::new()).or_insert(Described::ImpliedDirectory);
         let live = list(client, client.find(top).await?).await?;
 
         let mut restored = PathMap::new();
-        for (path, hashed) in self.tree.names {
-            let kind = hashed.as_ref().map_or(FileKind::Directory, |hashed| kind_of(&hashed.member.kind));
-            // A restore leaves out ephemeral files, because the sessions that owned them are not restored.
-            let is_ephemeral = hashed.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
-            if is_ephemeral && kind != FileKind::Directory {
-                continue;
-            }
-
-            let of_same_kind = live.get(&path).filter(|found| found.kind == kind);
-            let is_unchanged = match (&hashed, of_same_kind) {
-                (_, None) => false,
-                // No member describes this directory, so there are no attributes to compare.
-                (None, Some(_)) => true,
-                (Some(hashed), Some(found)) => match hashed.is_equal(client, found).await {
-                    // A program has deleted the live file meanwhile.
-                    Err(Failure::Refused(_)) => false,
-                    is_equal => is_equal?,
-                },
+        for (path, described) in self.tree.names {
+            let found = live.get(&path);
+            let name = match described {
+                // There are no attributes to compare.
+                Described::ImpliedDirectory => {
+                    let is_unchanged = found.is_some_and(|found| found.kind == FileKind::Directory);
+                    RestoredName { kind: FileKind::Directory, is_unchanged }
+                }
+                // A restore leaves these out, because the sessions that owned them are not restored.
+                Described::Member(hashed) if hashed.is_ephemeral_file() => continue,
+                Described::Member(hashed) => {
+                    RestoredName { kind: hashed.kind(), is_unchanged: hashed.is_unchanged(client, found).await? }
+                }
             };
-            restored.insert(path, RestoredName { kind, is_unchanged });
+            restored.insert(path, name);
         }
         Ok(of_replacement(top, &live, &restored))
     }
 }
 
 impl HashedMember {
+    fn kind(&self) -> FileKind {
+        kind_of(&self.member.kind)
+    }
+
+    fn is_ephemeral_file(&self) -> bool {
+        steps::expiry(&self.member.xattrs) == Ok(EPHEMERAL) && self.kind() != FileKind::Directory
+    }
+
+    /// Whether an equal inode was `found` at this member's path in the live tree.
+    async fn is_unchanged(&self, client: &Client, found: Option<&Attributes>) -> Result<bool, Failure> {
+        let Some(live) = found.filter(|found| found.kind == self.kind()) else { return Ok(false) };
+        match self.is_equal(client, live).await {
+            // A program has deleted the live file meanwhile.
+            Err(Failure::Refused(_)) => Ok(false),
+            is_equal => is_equal,
+        }
+    }
+
     /// Whether a live inode of the same kind equals this member. The entries and the times of a directory do not count.
     async fn is_equal(&self, client: &Client, live: &Attributes) -> Result<bool, Failure> {
         let Member { kind, mode, uid, gid, mtime, xattrs, .. } = &*self.member;
@@ -139,9 +151,7 @@ impl HashedMember {
         }
 
         Ok(match kind {
-            MemberKind::File(content) => {
-                content.size == live.size && hash_of(client, live, content).await? == Some(self.hash)
-            }
+            MemberKind::File(content) => self.has_same_data(client, live, content).await?,
             MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
             MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
             // A directory and a FIFO have nothing more to compare. A `Link` does not occur: for a hard link,
@@ -149,25 +159,29 @@ impl HashedMember {
             MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
         })
     }
-}
 
-/// The hash of those ranges of a live file in which the archived `content` has data. `None`: the live file has more
-/// bytes of data than `content`, so it also has data outside these ranges, and differs.
-async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Result<Option<u128>, Failure> {
-    let data = content.data();
-    if file.allocated > data.iter().map(|segment| segment.length).sum() {
-        return Ok(None);
-    }
-
-    let mut hash = Box::new(Xxh3::new());
-    for Segment { offset, length } in data {
-        let end = offset + length;
-        for start in (offset..end).step_by(PIECE_BYTES as usize) {
-            let piece = client.bytes(file.ino, start, PIECE_BYTES.min(end - start) as u32).await?;
-            hash.update(&piece);
+    /// Whether a live file has the data of this member, whose size and holes are in `content`.
+    async fn has_same_data(&self, client: &Client, live: &Attributes, content: &Content) -> Result<bool, Failure> {
+        if content.size != live.size {
+            return Ok(false);
         }
+        let data = content.data();
+        // Only the ranges in which the member has data are hashed, so further data would go unnoticed.
+        let has_more_data = live.allocated > data.iter().map(|segment| segment.length).sum();
+        if has_more_data {
+            return Ok(false);
+        }
+
+        let mut hash = Box::new(Xxh3::new());
+        for Segment { offset, length } in data {
+            let end = offset + length;
+            for start in (offset..end).step_by(PIECE_BYTES as usize) {
+                let piece = client.bytes(live.ino, start, PIECE_BYTES.min(end - start) as u32).await?;
+                hash.update(&piece);
+            }
+        }
+        Ok(hash.digest128() == self.hash)
     }
-    Ok(Some(hash.digest128()))
 }
 
 /// The kind of inode that a member becomes. [`MemberTree`] stores no `Link`, so the result for that does not matter.

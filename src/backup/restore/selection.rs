@@ -8,7 +8,7 @@
 //! that has its content. The second pass yields only those members, under their paths from the selected directory. So
 //! nothing is uploaded that lies in other directories, or that a later incremental backup deletes.
 
-use super::member_tree::MemberTree;
+use super::member_tree::{Described, MemberTree};
 use super::tasks::Failed;
 use crate::archive::{Item, Member, MemberKind, Reader};
 use std::collections::HashMap;
@@ -38,12 +38,20 @@ pub struct Selection {
     wanted: HashMap<u64, Vec<Vec<u8>>>,
     /// The number of the last member that was read.
     member_number: u64,
-    /// Whether that member was selected, so that its data is yielded too.
-    wants_data: bool,
+    reading: Reading,
     /// Further names of the selected files. They are yielded as hard links, after the end of the archive.
     links: Vec<Member>,
-    /// Whether the archive was read to its end.
-    has_ended: bool,
+}
+
+/// Where the second pass is in its archive.
+#[derive(Default, PartialEq, Eq)]
+enum Reading {
+    /// Before the first member, or in one that is not selected.
+    #[default]
+    Skipping,
+    /// In a selected member, whose data is yielded too.
+    Selected,
+    Ended,
 }
 
 impl Selector {
@@ -56,17 +64,16 @@ impl Selector {
     /// End the first pass, and return one selection for each archive. `archives` is the number of the archives. `None`:
     /// no directory has this path after the last archive.
     pub fn select(&self, directory: &[u8], archives: usize) -> Option<Vec<Selection>> {
-        // A directory that has members below it may lack a member of its own. Its position is then `None`.
         let top = self.tree.names.get(directory)?;
-        if top.is_some_and(|position| !position.is_directory) {
+        if let Described::Member(Position { is_directory: false, .. }) = top {
             return None;
         }
 
         let mut selections: Vec<Selection> = (0..archives).map(|_| Selection::default()).collect();
         // The selected directory becomes the top, which has the empty path.
         let names = std::iter::once((&b""[..], top)).chain(self.tree.below(directory));
-        for (path, position) in names {
-            if let Some(Position { archive, member, .. }) = position {
+        for (path, described) in names {
+            if let Described::Member(Position { archive, member, .. }) = described {
                 selections[*archive].wanted.entry(*member).or_default().push(path.into());
             }
         }
@@ -77,19 +84,21 @@ impl Selector {
 impl Selection {
     /// The next selected item of the archive: a member, or a piece of its data. `None`: there are no more.
     pub fn next_item(&mut self, reader: &mut Reader) -> Result<Option<Item>, String> {
-        while !self.has_ended {
+        while self.reading != Reading::Ended {
             match reader.next_item()? {
                 Some(Item::Member(member, data)) => {
                     self.member_number += 1;
-                    let paths = self.wanted.remove(&self.member_number);
-                    self.wants_data = paths.is_some();
-                    if let Some(paths) = paths {
-                        return Ok(Some(Item::Member(self.rename(member, paths), data)));
+                    match self.wanted.remove(&self.member_number) {
+                        Some(paths) => {
+                            self.reading = Reading::Selected;
+                            return Ok(Some(Item::Member(self.rename(member, paths), data)));
+                        }
+                        None => self.reading = Reading::Skipping,
                     }
                 }
-                Some(data @ Item::Data { .. }) if self.wants_data => return Ok(Some(data)),
+                Some(data @ Item::Data { .. }) if self.reading == Reading::Selected => return Ok(Some(data)),
                 Some(Item::Data { .. }) => {}
-                None if self.wanted.is_empty() => self.has_ended = true,
+                None if self.wanted.is_empty() => self.reading = Reading::Ended,
                 // The archive has fewer members than in the first pass.
                 None => return Err("it has changed while it was read; repeat the restore".into()),
             }

@@ -7,7 +7,7 @@
 //! In all checks, `live` is a client of the live tree, `existing` is the user's choice for a target that exists, and
 //! `options` has the names of the caller's options, such as `--to`, for the advice in errors.
 
-use crate::backup::restore::journals::{JournalNames, Journals};
+use crate::backup::restore::journals::{JournalAge, JournalNames, Journals};
 use crate::backup::restore::staging::Plan;
 use crate::client::{Client, Error, ErrorKind, Existing, OptionNames, Result, TreePath};
 use crate::fs::*;
@@ -98,25 +98,16 @@ async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, 
     Err(Error::new(ErrorKind::WrongKind, why))
 }
 
-/// Refuse to put an old database beside a newer journal, or an old journal beside its database.
-///
-/// `since` is the index of the snapshot if the source returns to its former path. A journal counts as newer if it was
-/// written after that index. Without `since`, every journal that has data counts as newer.
+/// Refuse to put an old database beside a journal of this `age`, or an old journal beside its database.
 pub(super) async fn check_journals(
     live: &Client,
     source: Attributes,
     to: &TreePath,
-    since: Option<LogIndex>,
+    age: JournalAge,
     options: &OptionNames,
 ) -> Result {
-    let mut journals = Journals::new(live);
-    // Some databases are directories. No source of any kind may go to or below their journal, such as `pg_wal`.
     // `Certain` ignores names such as `wal`, which may be ordinary directories.
-    let mut conflict = journals.conflict_of_directory(to, JournalNames::Certain).await?;
-    // Other databases are one file, with a journal such as `app.db-wal` beside it.
-    if conflict.is_none() && source.kind == FileKind::File {
-        conflict = journals.conflict_of_file(to, since.unwrap_or(LogIndex(0))).await?;
-    }
+    let conflict = Journals::new(live).conflict(to, source.kind, JournalNames::Certain, age).await?;
     let Some(conflict) = conflict else { return Ok(()) };
     Err(Error::other(format!(
         "{conflict}. Restore the whole directory of the database with {}, which undoes all later changes in that \

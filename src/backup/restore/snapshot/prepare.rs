@@ -8,11 +8,12 @@
 use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
 use super::prepared::Restore;
 use crate::backup::restore::effects::list;
-use crate::backup::restore::journals::Journals;
-use crate::backup::restore::missing::{Missing, Target};
+use crate::backup::restore::journals::{JournalAge, Journals};
+use crate::backup::restore::missing::{Destination, Missing, Target};
 use crate::backup::restore::staging::Plan;
-use crate::client::{Error, Existing, OptionNames, Result, Snapshot, TreePath};
+use crate::client::{Client, Error, Existing, OptionNames, Result, Snapshot, TreePath};
 use crate::fs::*;
+use crate::proxy::Failure;
 
 impl Snapshot {
     /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
@@ -25,30 +26,15 @@ impl Snapshot {
         options: &OptionNames,
     ) -> Result<Restore> {
         let failed = |error: Error| error.during("restore", to);
-        // The snapshot's client resolves paths from the top of the snapshot. The copy `live` resolves them in the live
-        // tree. It acts as the user root, so that it may set any owner.
-        let mut live = self.client.as_root();
-        live.root = Ino::ROOT;
+        let live = self.client_of_live_tree();
         let origin = format!("{from} of the snapshot '{}'", self.name());
         let unreadable = |failure| Error::call("restore", &origin, &failure);
         let source = self.client.resolve(from).await.map_err(unreadable)?;
         check_parent_exists(&live, to).await.map_err(failed)?;
         let found = live.find(to).await.map_err(|failure| failed(failure.into()))?;
-
-        // If the source returns to its former path, the live files there descend from those in the snapshot, and the
-        // snapshot's index tells which of them have changed since. At another path, the live files are unrelated.
-        let is_return = from == to;
-        let since = is_return.then_some(self.entry.index);
-
-        // If only missing names are restored, whatever is at the target stays. If that is no directory, no names can be
-        // added below it, so even a source that is a directory needs no plan.
-        let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
-        let mut plan = None;
-        if source.kind == FileKind::Directory && !keeps_file {
-            // Like a backup, a snapshot records the quota and the expiry of the source, so the target gets both.
-            let is_like_backup = true;
-            plan = Some(Plan::new(&live, to, is_like_backup).await?);
-        }
+        let destination =
+            if from == to { Destination::FormerPath { snapshot: self.entry.index } } else { Destination::OtherPath };
+        let plan = plan_for_directory(&live, source, found, to, existing).await?;
 
         // A restore of the missing names needs none of these checks. It replaces nothing, and it leaves out the names
         // that would damage a database, instead of failing.
@@ -57,35 +43,20 @@ impl Snapshot {
                 Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
                 None => check_file(&live, source, found, from, to, existing, options).await.map_err(failed)?,
             }
-            check_journals(&live, source, to, since, options).await.map_err(failed)?;
+            check_journals(&live, source, to, destination.conflicting_journals(), options).await.map_err(failed)?;
         }
 
-        // A database file may have a journal in the snapshot, such as `app.db-wal` beside `app.db`. The journal is not
-        // restored with the file, so the user must be warned.
-        let mut journal = None;
-        if source.kind == FileKind::File {
-            let of_any_age = LogIndex(0);
-            journal = Journals::new(&self.client).journal_of(from, of_any_age).await.map_err(unreadable)?;
-        }
+        let journal = self.journal_beside(from, source.kind).await.map_err(unreadable)?;
         // This lists the snapshot: `live` can read it too, because the snapshot's inodes have numbers of their own.
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
-        let mut missing = None;
-        if existing == Existing::Keep {
-            let target = Target { client: &live, path: to, found, since };
-            missing = Some(Missing::of(&names, target).await.map_err(failed)?);
-        }
-
-        // A program that has a replaced or deleted file open does not see the restored one. To warn the user, the
-        // caller asks which mounts still use the files that this filter selects: what is at the target now, and the
-        // inode that the source had in the live tree. `within` selects an inode with all that is or was below it.
-        let mut deleted_files_filter =
-            plan.as_ref().map(|plan| plan.deleted_files_filter(is_return)).unwrap_or_default();
-        if let Some(found) = found {
-            deleted_files_filter.within.push(found.ino);
-        }
-        if is_return {
-            deleted_files_filter.within.push(source.ino.live());
-        }
+        let missing = match existing {
+            Existing::Keep => {
+                let target = Target { client: &live, path: to, found, destination };
+                Some(Missing::of(&names, target).await.map_err(failed)?)
+            }
+            Existing::Refuse | Existing::Replace => None,
+        };
+        let deleted_files_filter = deleted_files_filter(plan.as_ref(), source, found, destination);
         Ok(Restore {
             live,
             origin,
@@ -100,4 +71,58 @@ impl Snapshot {
             deleted_files_filter,
         })
     }
+
+    /// A client that resolves paths in the live tree instead of the snapshot. It acts as the user root, so that it may
+    /// set any owner.
+    fn client_of_live_tree(&self) -> Client {
+        let mut live = self.client.as_root();
+        live.root = Ino::ROOT;
+        live
+    }
+
+    /// The journal that a database file has in this snapshot, such as `app.db-wal` beside `app.db`. It is not restored
+    /// with the file, so the user must be warned.
+    async fn journal_beside(&self, source: &TreePath, kind: FileKind) -> Result<Option<TreePath>, Failure> {
+        match kind {
+            FileKind::File => Journals::new(&self.client).journal_of(source, JournalAge::Any).await,
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The plan, if a directory is to be built. `found` is what is at the target now.
+async fn plan_for_directory(
+    live: &Client,
+    source: Attributes,
+    found: Option<Attributes>,
+    to: &TreePath,
+    existing: Existing,
+) -> Result<Option<Plan>> {
+    // If only missing names are restored, a file at the target stays, and no names can be added below it.
+    let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
+    if source.kind != FileKind::Directory || keeps_file {
+        return Ok(None);
+    }
+    // Like a backup, a snapshot records the quota and the expiry of the source, so the target gets both.
+    let is_like_backup = true;
+    Plan::new(live, to, is_like_backup).await.map(Some)
+}
+
+/// A program that has a replaced or deleted file open does not see the restored one. To warn the user, the caller asks
+/// which mounts still use the files that this filter selects: what was `found` at the target, and the inode that the
+/// source had in the live tree. `within` selects an inode with all that is or was below it.
+fn deleted_files_filter(
+    plan: Option<&Plan>,
+    source: Attributes,
+    found: Option<Attributes>,
+    destination: Destination,
+) -> DeletedFilesFilter {
+    let mut filter = plan.map(|plan| plan.deleted_files_filter(destination.is_former_path())).unwrap_or_default();
+    if let Some(found) = found {
+        filter.within.push(found.ino);
+    }
+    if destination.is_former_path() {
+        filter.within.push(source.ino.live());
+    }
+    filter
 }
