@@ -2,3 +2,4 @@
 
 mod leases;
 mod state_machine;
+mod turns;
