@@ -15,7 +15,6 @@ use crate::client::Client;
 use crate::machine::remote::{Remote, all_sessions};
 use crate::monitor::health::Readiness;
 use crate::monitor::notice::Notice;
-use crate::net::NodeId;
 use crate::proxy::{Failure, Proxy};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 use std::time::{Duration, Instant};
@@ -29,17 +28,14 @@ const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. The caller then stops the node. There are three cases:
+/// Wait until no other shutdown needs this node. `notice` is the node's open [`Notice::Node`]. The caller then stops
+/// the node. There are two cases:
 ///
 /// * A majority remains without this node. This returns the node's notice at once, and the caller must close it after
 ///   the node has ended.
 /// * The majority needs this node, or the check has failed. No session can be closed without a majority, so this waits
 ///   for the mounts, closes the notice while the node still runs, and returns `None`.
-/// * The notice cannot be opened. This returns `None` at once.
-pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
-    let notice = remote.proxy(&Notice::Node(node).purpose());
-    // Opening the session publishes the notice. The requests below use the same session.
-    notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
+pub async fn wait_until_spare(remote: &Remote, notice: Proxy) -> Option<Proxy> {
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(notice);

@@ -16,7 +16,7 @@
 
 use super::{majority, survivors};
 use crate::fuse::table;
-use crate::machine::error::ExitResult;
+use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::{fstab, manager, mounts};
 use crate::machine::mount::points::{self, Found};
 use crate::machine::process::children::{self, Daemon, Service};
@@ -26,7 +26,7 @@ use crate::monitor::notice::Notice;
 use crate::net::{NodeId, NodeList};
 use crate::node::DataDirectory;
 use crate::proxy::Proxy;
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
 use futures_util::future::join_all;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -79,8 +79,14 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
 
     // End the mounts by a signal, because umount(8) would not wait until a mount has sent its queued changes.
     end_all(&Daemon::all(&Service::AnyMount), "mount");
+
+    // Open the second notice before the first ones are closed. In a gap between them, the node would look ready, and
+    // another machine could get the turn to stop its own node.
+    let node = StoppingNode::announce().await;
     join_all(notices.iter().map(Proxy::close)).await;
-    stop_node().await;
+    if let Some(node) = node {
+        node.stop().await;
+    }
     Ok(())
 }
 
@@ -164,22 +170,49 @@ fn end(process: &Daemon, kind: &str) {
     }
 }
 
-/// Stops the node once no other machine needs it for a majority.
-///
-/// If a majority remains without this node, the node's [`Notice::Node`] must stay open until the node has ended, so
-/// that no other node counts on it meanwhile. Closing the notice afterwards needs the network, including any VPN to the
-/// other nodes, and systemd keeps those up only while this command runs. That is why this command stops the node, and
-/// does not leave that to systemd.
-async fn stop_node() {
-    let Some(process) = node_process().await else { return };
-    let notice = wait_until_spare().await.unwrap_or_else(|why| {
-        tracing::warn!("the node stops, although other machines may need it for a majority: {why}");
-        None
-    });
-    end_all(&[process], "node");
-    if let Some(notice) = notice {
-        notice.close().await;
+/// This machine's node, which is about to stop.
+struct StoppingNode {
+    process: Daemon,
+    /// The cluster, and the open [`Notice::Node`]. `None`: the notice could not be opened.
+    announced: Option<(Remote, Proxy)>,
+}
+
+impl StoppingNode {
+    /// Tells the other machines not to count on the node. `None`: no node runs.
+    async fn announce() -> Option<StoppingNode> {
+        let process = node_process().await?;
+        let announced = open_notice_of_node().await;
+        if let Err(why) = &announced {
+            tracing::warn!("the node stops, although other machines may need it for a majority: {why}");
+        }
+        Some(StoppingNode { process, announced: announced.ok() })
     }
+
+    /// Stops the node once no other machine needs it for a majority.
+    ///
+    /// If a majority remains without this node, the node's notice must stay open until the node has ended, so that no
+    /// other node counts on it meanwhile. Closing the notice afterwards needs the network, including any VPN to the
+    /// other nodes, and systemd keeps those up only while this command runs. That is why this command stops the node,
+    /// and does not leave that to systemd.
+    async fn stop(self) {
+        let open_notice = match self.announced {
+            Some((remote, notice)) => majority::wait_until_spare(&remote, notice).await,
+            None => None,
+        };
+        end_all(&[self.process], "node");
+        if let Some(notice) = open_notice {
+            notice.close().await;
+        }
+    }
+}
+
+async fn open_notice_of_node() -> ExitResult<(Remote, Proxy)> {
+    let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
+    let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
+    let notice = remote.proxy(&Notice::Node(node).purpose());
+    let opened = notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
+    opened.map_err(|why| ExitError::call("open", "a session", &why))?;
+    Ok((remote, notice))
 }
 
 /// The process of the node's service. If systemd does not answer, this looks for a node that was started as the service
@@ -193,11 +226,4 @@ async fn node_process() -> Option<Daemon> {
             Daemon::all(&Service::AnyNode).into_iter().find(has_settings)
         }
     }
-}
-
-/// Waits until no other machine needs this node. Returns the node's notice, if the caller must still close it.
-async fn wait_until_spare() -> ExitResult<Option<Proxy>> {
-    let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
-    let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
-    Ok(majority::wait_until_spare(&remote, node).await)
 }

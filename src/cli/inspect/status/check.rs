@@ -165,7 +165,8 @@ fn use_file<T: Send + 'static>(
 /// or an upgrade.
 pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitResult {
     let begun = Instant::now();
-    // Two checks in a row must succeed, because a single one can miss a machine that shuts down:
+    // Two checks in a row must succeed, because a single one can miss the shutdown of a machine with release 0.10.0
+    // or earlier:
     //
     // 1. While its mounts stop, the machine holds a session that announces its shutdown. Its node counts as not ready.
     // 2. The machine closes that session. Its node still runs, and for a moment looks ready.
