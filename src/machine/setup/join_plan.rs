@@ -14,6 +14,10 @@ use crate::net::{NodeAddress, NodeId};
 use crate::raft::{MemberChange, NodeKind, TargetRole};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 
+/// A reinstalled machine has lost these two, and nothing else would tell the owner.
+const REMINDER: &str = "if the former machine made nightly backups, turn them on again with `keelfs nightly on` \
+                        (docs/nightly.md). Also check that /etc/cron.d/keelfs has its line (docs/operating.md)";
+
 /// How the new node becomes a member.
 pub enum JoinPlan {
     /// `keelfs member add`, or an interrupted setup, has added the node already. It only lacks its data directory.
@@ -113,6 +117,7 @@ impl JoinPlan {
                 let node = new_node(remote, &machine.data, machine.name_of_keys(), &address, role, &what).await?;
                 if let Some(old) = replaces {
                     warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
+                    warn(REMINDER);
                 }
                 Ok(())
             }
