@@ -7,6 +7,7 @@
 //! * [`clock`] gives a leader the cluster time. With that time, [`barrier`] refuses commands that were delayed on their
 //!   way. [`late_bodies`] keeps the bodies of those commands for the client's next attempt.
 //! * [`blocking`] runs slow work without delaying heartbeats, and [`pauses`] lets periodic tasks wake up together.
+//! * [`hold`] tells whether the owner keeps the format of the state from rising.
 //! * [`syncs`] notices a slow disk, and [`errors`] records the failure that ends a replica.
 
 pub mod barrier;
@@ -14,6 +15,7 @@ pub mod blocking;
 pub mod clock;
 pub mod errors;
 pub mod history;
+pub mod hold;
 pub mod late_bodies;
 pub mod pauses;
 pub mod payload;

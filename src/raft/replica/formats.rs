@@ -12,15 +12,18 @@
 //! leader waited for the other founders, the first clients would lack the new features. So while the cluster has no
 //! files and no sessions, the leader assumes that a founder that has never started will run the leader's release.
 //! Cost: when that founder starts, it needs a release that reads the raised format.
+//!
+//! The owner can [hold](crate::base::hold) the format. The leader then raises nothing.
 
 use super::Replica;
+use crate::base::hold::is_format_held;
 use crate::members::changes::MemberError;
 use crate::peers::messages::FORMAT_READ;
 use futures_util::future::{BoxFuture, join_all};
 use keelfs_fs::{FORMAT, NodeCommand};
 use keelfs_net::{NetError, NodeId};
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a member may take to respond.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -32,9 +35,9 @@ impl Replica {
         Box::pin(self.raise_format())
     }
 
-    /// Leader only: raise the state's format to the newest one that all members read.
+    /// Leader only: raise the state's format to the newest one that all members read, unless the format is held.
     pub async fn raise_format(&self) -> Result<(), MemberError> {
-        if self.state().format() >= FORMAT || self.leading().is_err() {
+        if self.state().format() >= FORMAT || self.leading().is_err() || is_format_held(&self.state()) {
             return Ok(());
         }
         let others = self.parts.peers.others().into_iter();
@@ -44,6 +47,13 @@ impl Replica {
         let Some(formats) = formats else { return Ok(()) };
         let format = formats.into_iter().fold(FORMAT, u32::min);
         if format <= self.state().format() {
+            return Ok(());
+        }
+
+        // A raise cannot be undone. The owner may have set the hold while the members were asked, and a new leader may
+        // not have applied an earlier hold yet. So check again, in a state that has all completed changes.
+        let is_current = self.wait_applied(self.read_index().await?, Instant::now() + ANSWER_TIME).await;
+        if !is_current || is_format_held(&self.state()) {
             return Ok(());
         }
 
