@@ -1,9 +1,11 @@
 //! Explains an `Unsupported` error. A cluster gets a new feature only when all its nodes run a release that has it, so
-//! the error should name the nodes to upgrade.
+//! the error should name the nodes to upgrade, or the hold of the format.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};
-use crate::fs::FORMAT;
+use crate::fs::{FORMAT, Ino};
+use crate::proxy::ask;
+use crate::raft::FORMAT_HOLD_ATTRIBUTE;
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 
@@ -33,11 +35,16 @@ impl Client {
         });
         let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
 
-        // If all nodes run a new release, the feature is missing only because the cluster has yet to raise its format.
-        if old.is_empty() {
-            error.and("the cluster is completing its upgrade: try again in a few seconds")
+        if !old.is_empty() {
+            return error.and(&format!("all nodes must run this release: upgrade or start {}", old.join(", ")));
+        }
+
+        // All nodes run a new release, so the feature is missing only because the cluster has not raised its format.
+        let is_format_held = self.ask(ask::xattr(Ino::ROOT, FORMAT_HOLD_ATTRIBUTE.into())).await.is_ok();
+        if is_format_held {
+            error.and("the cluster's format is held: see `keelfs status`")
         } else {
-            error.and(&format!("all nodes must run this release: upgrade or start {}", old.join(", ")))
+            error.and("the cluster is completing its upgrade: try again in a few seconds")
         }
     }
 }

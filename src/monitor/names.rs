@@ -16,6 +16,7 @@ pub const DISK_HANGS: &str = "keelfs_disk_hangs";
 pub const DISK_SIZE_BYTES: &str = "keelfs_disk_size_bytes";
 pub const SCRUB_ENDED_TIMESTAMP_SECONDS: &str = "keelfs_scrub_ended_timestamp_seconds";
 pub const STATE_FORMAT: &str = "keelfs_state_format";
+pub const STATE_FORMAT_HELD: &str = "keelfs_state_format_held";
 pub const STATE_FORMAT_SUPPORTED: &str = "keelfs_state_format_supported";
 pub const WITNESS_KEPT_BYTES: &str = "keelfs_witness_kept_bytes";
 

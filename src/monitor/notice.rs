@@ -1,4 +1,4 @@
-//! Machines tell each other of their shutdown by *notices*: sessions with a known label.
+//! Machines tell each other of their shutdowns and turns by *notices*: sessions with a known label.
 //!
 //! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
 //! So a machine announces each phase of its shutdown by opening a session. For example, while a session with the label
@@ -12,6 +12,7 @@ use crate::net::NodeId;
 // Other releases read and write these texts too.
 const OF_MOUNTS: &str = "shutdown of mounts";
 const OF_NODE: &str = "shutdown of node ";
+const OF_TURN: &str = "turn of node ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -20,6 +21,8 @@ pub enum Notice {
     Mounts(Option<NodeId>),
     /// The second phase: this node is about to stop.
     Node(NodeId),
+    /// The machine of this node has the *turn* to stop its node, or is checking whether it has (see `machine::turn`).
+    Turn(NodeId),
 }
 
 impl Notice {
@@ -29,13 +32,15 @@ impl Notice {
             Notice::Mounts(None) => OF_MOUNTS.into(),
             Notice::Mounts(Some(node)) => format!("{OF_MOUNTS}, node {node}"),
             Notice::Node(node) => format!("{OF_NODE}{node}"),
+            Notice::Turn(node) => format!("{OF_TURN}{node}"),
         }
     }
 
     /// The notice in the label of a session, if it is one.
     ///
     /// If a client has a scoped certificate, the cluster appends the field `key SERIAL` to the client's label. Such a
-    /// label gives at most `Mounts(None)`, so a scoped client cannot make a node count as stopping.
+    /// label gives at most `Mounts(None)`, so a scoped client can neither make a node count as stopping, nor take the
+    /// turn.
     pub fn parse(label: &str) -> Option<Notice> {
         let fields: Vec<&str> = label.split(", ").collect();
         let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
@@ -44,16 +49,18 @@ impl Notice {
             [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
             // `shutdown of mounts` alone, or with the two fields `node ID, key SERIAL` of a scoped client.
             [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
+            [_host, _process, purpose] if purpose.starts_with(OF_TURN) => id_after(OF_TURN, purpose).map(Notice::Turn),
             [_host, _process, purpose] => id_after(OF_NODE, purpose).map(Notice::Node),
             _ => None,
         }
     }
 
-    /// The node that will stop.
+    /// The node whose machine shuts down.
     pub fn node(self) -> Option<NodeId> {
         match self {
             Notice::Mounts(node) => node,
             Notice::Node(node) => Some(node),
+            Notice::Turn(_) => None,
         }
     }
 }
@@ -70,6 +77,8 @@ mod tests {
         assert_eq!(notice(&Notice::Mounts(Some(3)).purpose()), Some(Notice::Mounts(Some(3))));
         assert_eq!(notice("shutdown of mounts, node 3, key 00000000000000ff"), Some(Notice::Mounts(None)));
         assert_eq!(notice("shutdown of node 12, key 00000000000000ff"), None);
+        assert_eq!(notice("turn of node 12"), Some(Notice::Turn(12)));
+        assert_eq!(notice("turn of node 12, key 00000000000000ff"), None);
         assert_eq!(notice("mount /srv/shutdown of mounts"), None);
     }
 }

@@ -40,6 +40,15 @@ pub enum MemberCommand {
         Example:\n  keelfs member move 3 10.0.0.33:7700 --node 10.0.0.1,10.0.0.2"
     )]
     Move(MoveArgs),
+    /// Keep the format of the stored data during an upgrade, so that all nodes can return to the earlier release
+    #[command(
+        after_help = "Run it once, on any machine, before the last node is upgraded. The features of a newer format wait until \
+        `keelfs member release-format`.\n\nExample:\n  keelfs member hold-format"
+    )]
+    HoldFormat(RemoteArgs),
+    /// Let the format rise again; after it has risen, no node can return to the earlier release
+    #[command(after_help = "Example:\n  keelfs member release-format")]
+    ReleaseFormat(RemoteArgs),
 }
 
 #[derive(Debug, Args)]

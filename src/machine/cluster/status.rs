@@ -6,13 +6,16 @@
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::machine::error::ExitResult;
+use crate::machine::host::mounts;
 use crate::machine::mount::points::{self, Found};
 use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::process::runtime::block_on;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{NodeReport, Overview, Problem, gather, with_lags};
+use crate::machine::settings::SETTINGS;
+use crate::monitor::health::{NodeReport, Overview, Problem, gather, old_program, with_lags};
 use crate::net::NodeId;
+use crate::node::DataDirectory;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -71,7 +74,8 @@ pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
 }
 
 /// The state of the cluster of `remote`, and whether a majority has confirmed a read. The cluster need not be one of
-/// `keelfs cluster`. If it is, and runs on this machine, its dead mounts are added.
+/// `keelfs cluster`. If it is, and runs on this machine, its dead mounts are added. So is a node of this machine
+/// that still runs the program of an earlier package.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
     // The nodes of `keelfs cluster` listen on loopback, so for other clusters the search is skipped.
@@ -84,7 +88,19 @@ pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool
             }
         }
     }
+    if let Some(node) = outdated_node(&overview) {
+        overview.add_problem(old_program(node));
+    }
     Ok((overview, has_majority))
+}
+
+/// The node of this machine's service, if it is in the overview, and its program has been replaced since its start.
+fn outdated_node(overview: &Overview) -> Option<NodeId> {
+    let node = DataDirectory::read_identity(&mounts::data_of_node()).ok()?.node;
+    // The overview may be of another cluster, with another node of this id. Then its process is not found here.
+    let process = Daemon::open(overview.report(node)?.pid?, &Service::AnyNode)?;
+    let is_of_service = process.option("--config").is_some_and(|file| file == SETTINGS);
+    (is_of_service && process.is_outdated()).then_some(node)
 }
 
 /// The mount points whose process was killed, each with its node. No node mounts them again.

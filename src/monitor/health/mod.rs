@@ -12,7 +12,8 @@
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `nodes` | nodes that are down, full, behind or damaged |
-//! | `setup` | certificates that differ between nodes or expire soon, and nodes that keep the format from rising |
+//! | `formats` | old nodes and holds, which keep the format from rising |
+//! | `setup` | certificates that differ between nodes or expire soon, and nodes that await their restart |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
 //! | `backups` | nightly backups that have failed, or are overdue |
@@ -34,6 +35,7 @@ mod catching_up;
 pub mod clients;
 mod clock_offset;
 mod clocks;
+mod formats;
 mod gather;
 mod incidents;
 mod losses;
@@ -54,6 +56,7 @@ mod work;
 
 pub use clock_offset::ClockOffset;
 pub use clocks::{CLOCK_ADVICE, of_clocks};
+pub(crate) use formats::format;
 pub use gather::{gather, gather_members};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
@@ -64,6 +67,7 @@ pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, leader, with_lags};
 pub use series::value;
 pub use setup::setup;
+pub(crate) use setup::{TO_RESTART_IN_TURN, old_program};
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};

@@ -6,12 +6,13 @@
 //! every voter can still store changes. All other problems are *warnings*. With notices alone, the cluster is healthy.
 
 use super::clocks::of_clocks;
+use super::formats::format;
 use super::incidents;
 use super::nodes::{damage, of_nodes};
 use super::problem::{ClusterHealth, Problem};
 use super::readiness::Readiness;
 use super::report::{NodeReport, leader, newest};
-use super::setup::{format, setup};
+use super::setup::setup;
 use crate::limits::SESSIONS_MAX;
 use crate::raft::Roster;
 use crate::text::size;
@@ -210,5 +211,5 @@ fn mixed_versions(reports: &[NodeReport]) -> Option<Problem> {
     }
     let list = versions.iter().map(|(version, nodes)| format!("{version} on node {}", nodes.join(", ")));
     let what = format!("the nodes run different versions: {}", list.collect::<Vec<_>>().join("; "));
-    (versions.len() > 1).then(|| Problem::notice("mixed-versions", what, "finish the upgrade, one node at a time"))
+    (versions.len() > 1).then(|| Problem::notice("mixed-versions", what, "finish the upgrade (docs/upgrades.md)"))
 }

@@ -98,6 +98,8 @@ pub struct NodeReport {
     /// The format of the state, and the newest one that the node supports.
     pub format: Option<u32>,
     pub format_supported: Option<u32>,
+    /// Whether the owner holds the format. `None` also if the node's release does not know holds.
+    pub format_held: Option<bool>,
     /// Which certificates the node accepts.
     pub keys: Option<KeysReport>,
     /// When the node's certificate expires, in seconds since 1970.
@@ -193,6 +195,7 @@ impl NodeReport {
             down_seconds: None,
             format: None,
             format_supported: None,
+            format_held: None,
             keys: None,
             keys_expiry_seconds: None,
             invited_expiry_seconds: None,
@@ -215,6 +218,7 @@ impl NodeReport {
             disk_unusable: reason(metrics, names::DISK_UNUSABLE),
             format: format(names::STATE_FORMAT),
             format_supported: format(names::STATE_FORMAT_SUPPORTED),
+            format_held: number(names::STATE_FORMAT_HELD).map(|held| held == 1),
             keys: keys_report(metrics),
             witness: WitnessReport::parse(metrics),
             keys_expiry_seconds: number(names::KEYS_EXPIRY_TIMESTAMP_SECONDS),

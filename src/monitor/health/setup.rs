@@ -1,18 +1,20 @@
-//! Problems in the setup of the nodes: their certificates, and their releases.
+//! Problems in the setup of the nodes: their certificates, and their programs.
 //!
 //! All nodes should trust the same CAs, and know the same revoked certificates. Each node reports the length and a hash
 //! of both lists in its [`KeysReport`], so that they can be compared here. Certificates must also be replaced before
 //! they expire.
-//!
-//! The format of the state rises only when all nodes support the new format, so one node with an old release holds it
-//! back.
 
+use super::formats;
 use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
 use crate::net::NodeId;
 use crate::net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
+
+/// How to restart a node that an upgrade of the package has left running.
+pub(crate) const TO_RESTART_IN_TURN: &str = "run `dpkg-reconfigure keelfs` on its machine, which waits for the turn again. \
+                                             `systemctl restart keelfs` does not wait, and may pause all machines";
 
 /// All problems with certificates, and with the format.
 pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
@@ -35,7 +37,7 @@ pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
         problems.push(Problem::warning("keys-refused", what, advice).at(*node));
     }
     problems.extend(expiring(reports));
-    problems.extend(held_back(reports));
+    problems.extend(formats::problem(reports));
     problems
 }
 
@@ -86,30 +88,7 @@ fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> List
     (groups.len() > 1).then(|| shown.join("; "))
 }
 
-/// The current format of the state: the highest one that any node has applied. `None`: no node reports it.
-pub fn format(reports: &[NodeReport]) -> Option<u32> {
-    reports.iter().filter_map(|report| report.format).max()
-}
-
-/// The nodes that keep the format of the state from rising.
-fn held_back(reports: &[NodeReport]) -> Option<Problem> {
-    let format = format(reports)?;
-    // The newest format that the release of any node supports.
-    let newest = reports.iter().filter_map(|report| report.format_supported).max()?;
-    // A node that is down, or has a very old release, does not say which format it supports. It holds the format back
-    // too.
-    let holds_back = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest);
-    let blockers: Vec<String> = reports.iter().filter(holds_back).map(name_and_version).collect();
-    let what = format!("the state has format {format} instead of {newest}, because of {}", blockers.join(", "));
-    let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
-    // If no node holds the format back, the leader raises it by itself, so there is nothing to report.
-    (format < newest && !blockers.is_empty()).then(|| Problem::notice("old-format", what, advice))
-}
-
-fn name_and_version(report: &NodeReport) -> String {
-    let name = report.name().unwrap_or(report.id.to_string());
-    match &report.version {
-        Some(version) => format!("node {name} (version {version})"),
-        None => format!("node {name} (down)"),
-    }
+/// A node whose program was replaced while it ran. Only a command on the node's machine can find that out.
+pub(crate) fn old_program(node: NodeId) -> Problem {
+    Problem::notice("old-program", "it runs another program than the installed one", TO_RESTART_IN_TURN).at(node)
 }

@@ -173,6 +173,22 @@ fn the_nodes_that_hold_the_format_back_are_named() {
 }
 
 #[test]
+fn a_hold_is_a_notice_with_the_features_that_wait() {
+    let notices = |format, supported| {
+        let metrics = format!(
+            "keelfs_state_format {format}\nkeelfs_state_format_supported {supported}\nkeelfs_state_format_held 1\n"
+        );
+        let mut reports = reports();
+        reports[1] = reports[1].clone().with_metrics(&metrics);
+        whats(&reports, &roster(1..=5))
+    };
+    let held = |what: &str| [(Severity::Notice, None, format!("the format is held at {what}"))];
+    assert_eq!(notices(10, 10), held("10, and no feature waits yet"));
+    assert_eq!(notices(8, 10), held("8 instead of 10, so these features wait: write-behind, snapshots"));
+    assert_eq!(notices(98, 99), held("98 instead of 99, so these features wait: those of format 99"));
+}
+
+#[test]
 fn rates_are_those_of_clients_since_the_last_look() {
     let metrics = |submitted: u64, seconds: f64| {
         let name = "keelfs_request_duration_seconds";

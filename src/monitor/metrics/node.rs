@@ -13,7 +13,7 @@ use crate::monitor::{label, names};
 use crate::net::Keys;
 use crate::net::keys::Summary;
 use crate::proxy::NodeStatus;
-use crate::raft::{Gauges, Replica, ReplicaStatus, compute};
+use crate::raft::{Gauges, Replica, ReplicaStatus, compute, is_format_held};
 use crate::server::Traffic;
 use crate::telemetry::timings::Timings;
 use crate::timing::LEADERLESS_TIME;
@@ -150,6 +150,11 @@ fn identity(writer: &mut Writer, status: &NodeStatus) -> Result {
 fn formats(writer: &mut Writer, state: &State) -> Result {
     let help = "The format of the state, which decides the features";
     writer.gauge(names::STATE_FORMAT, help, u64::from(state.format()))?;
+    writer.gauge(
+        names::STATE_FORMAT_HELD,
+        "1 while the format is held, and does not rise",
+        u64::from(is_format_held(state)),
+    )?;
     writer.gauge(names::STATE_FORMAT_SUPPORTED, "The newest format that this node supports", u64::from(FORMAT))
 }
 

@@ -9,6 +9,7 @@
 
 mod add;
 mod address;
+mod hold;
 mod list;
 mod remove;
 
@@ -31,5 +32,7 @@ pub fn run(subcommand: MemberCommand, output: Output) -> ExitResult {
         MemberCommand::Promote(args) => block_on(promote(args, output)),
         MemberCommand::Replace(args) => block_on(replace(args, output)),
         MemberCommand::Move(args) => block_on(move_member(args, output)),
+        MemberCommand::HoldFormat(args) => block_on(hold::hold(args, output)),
+        MemberCommand::ReleaseFormat(args) => block_on(hold::release(args, output)),
     }
 }

@@ -1,0 +1,82 @@
+//! `keelfs member hold-format` and `release-format`: set and remove the *hold*, which keeps the leader from raising the
+//! format of the state. While the format stays, the earlier release can still read the data.
+
+use crate::cli::args::RemoteArgs;
+use crate::cli::find;
+use crate::cli::output::Output;
+use crate::fs::{Command, Ino, Refusal, XattrMode};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::monitor::health::{self, NodeReport};
+use crate::net::Keys;
+use crate::proxy::Failure;
+use crate::raft::FORMAT_HOLD_ATTRIBUTE;
+use bytes::Bytes;
+use serde_json::json;
+
+/// `keelfs member hold-format`
+pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
+    let remote = whole_cluster(&args)?;
+    let name = FORMAT_HOLD_ATTRIBUTE.into();
+    let set = Command::SetXattr { ino: Ino::ROOT, name, value: Bytes::new(), mode: XattrMode::Any };
+    let held = remote.with_tree(async |tree| Ok(tree.run(set).await)).await?;
+    held.map_err(|why| ExitError::call("hold", "the format", &why))?;
+
+    // Read the format only now, because it may have risen just before the hold.
+    let reports = remote.reports(&remote.roster().await?).await;
+    let unknown = || ExitError::failed("the hold is set, but no node has told its format: see `keelfs status`");
+    let format = health::format(&reports).ok_or_else(unknown)?;
+    check_obeyed(&reports, format)?;
+    output.show(&json!({ "format": format, "held": true }), || {
+        format!("the format is held at {format}, until `keelfs member release-format`")
+    })
+}
+
+/// Fails if a node could raise the format, because its release knows a newer format, but not the hold.
+fn check_obeyed(reports: &[NodeReport], format: u32) -> ExitResult {
+    let may_raise = |report: &&NodeReport| report.format_held.is_none() && report.format_supported > Some(format);
+    let names: Vec<String> = reports.iter().filter(may_raise).map(NodeReport::label).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "the hold is set, but the release on {} ignores it, and may raise the format above {format}: upgrade there first",
+        names.join(", ")
+    )))
+}
+
+/// `keelfs member release-format`
+pub(super) async fn release(args: RemoteArgs, output: Output) -> ExitResult {
+    let remote = whole_cluster(&args)?;
+    let remove = Command::RemoveXattr { ino: Ino::ROOT, name: FORMAT_HOLD_ATTRIBUTE.into() };
+    let text = match remote.with_tree(async |tree| Ok(tree.run(remove).await)).await? {
+        Ok(()) => "the format is no longer held: it rises as soon as all nodes support a newer one",
+        Err(Failure::Refused(Refusal::NoSuchXattr)) => "the format was not held",
+        Err(why) => return Err(ExitError::call("release", "the format", &why)),
+    };
+    output.show(&json!({ "held": false }), || text.into())
+}
+
+/// Refuses a scoped certificate. Its client may see another directory as the root, where the attribute has no effect.
+fn whole_cluster(args: &RemoteArgs) -> ExitResult<Remote> {
+    let remote = find::cluster(args)?;
+    if remote.keys().and_then(Keys::limit).is_some() {
+        return Err(ExitError::failed("a scoped certificate cannot hold or release the format: run this on a node"));
+    }
+    Ok(remote)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitor::health::tests::report;
+
+    #[test]
+    fn a_node_that_ignores_the_hold_matters_only_if_it_knows_a_newer_format() {
+        let node = |metrics| [report(2, "Follower", 3).with_metrics(metrics)];
+        check_obeyed(&node("keelfs_state_format_supported 16"), 16).unwrap();
+        check_obeyed(&node("keelfs_state_format_supported 17\nkeelfs_state_format_held 0"), 16).unwrap();
+        let error = check_obeyed(&node("keelfs_state_format_supported 17"), 16).unwrap_err();
+        assert!(error.message.contains("on node 2 ignores it"), "{error}");
+    }
+}

@@ -1,0 +1,78 @@
+//! Why the state does not have the newest format, and which features wait for it.
+//!
+//! The format rises only when all nodes support the new one, so one node with an old release keeps it from rising. So
+//! does the owner's *hold*, which keeps the way back to the earlier release open.
+
+use super::problem::Problem;
+use super::report::{NodeReport, newest};
+use crate::fs::FORMAT;
+
+/// The format of the first release.
+const FIRST_FORMAT: u32 = 2;
+/// What each format above [`FIRST_FORMAT`] has brought, in order. `docs/upgrades.md` has the details.
+const FEATURES: [&str; (FORMAT - FIRST_FORMAT) as usize] = [
+    "O_TMPFILE",
+    "leases",
+    "quotas",
+    "restores beyond a quota",
+    "keelfs lock and txn",
+    "the rejection of late changes",
+    "write-behind",
+    "snapshots",
+    "write-behind that survives outages",
+    "defragmentation",
+    "locks that survive an outage",
+    "witnesses",
+    "folders for temporary files",
+    "default-ttl with unchanged, and a safe update --rename",
+    "keeping the newest snapshot of each schedule at all limits",
+];
+
+/// The current format of the state: the highest one that any node has applied. `None`: no node reports it.
+pub fn format(reports: &[NodeReport]) -> Option<u32> {
+    reports.iter().filter_map(|report| report.format).max()
+}
+
+/// The hold, or else the nodes that keep the format from rising.
+pub fn problem(reports: &[NodeReport]) -> Option<Problem> {
+    let format = format(reports)?;
+    // The newest format that the release of any node supports.
+    let supported = reports.iter().filter_map(|report| report.format_supported).max()?;
+    let is_held = newest(reports, |report| &report.format_held) == Some(&true);
+    if is_held { Some(of_hold(format, supported)) } else { of_old_nodes(reports, format, supported) }
+}
+
+fn of_hold(format: u32, supported: u32) -> Problem {
+    let waiting: Vec<String> = (format + 1..=supported).map(features_of).collect();
+    let what = if waiting.is_empty() {
+        format!("the format is held at {format}, and no feature waits yet")
+    } else {
+        format!("the format is held at {format} instead of {supported}, so these features wait: {}", waiting.join(", "))
+    };
+    let advice = "once no node needs to return to the earlier release, run `keelfs member release-format`";
+    Problem::notice("format-held", what, advice)
+}
+
+/// A node may run a later release than this program, and so support a format that [`FEATURES`] lacks.
+fn features_of(format: u32) -> String {
+    let known = format.checked_sub(FIRST_FORMAT + 1).and_then(|index| FEATURES.get(index as usize));
+    known.map_or_else(|| format!("those of format {format}"), |features| features.to_string())
+}
+
+fn of_old_nodes(reports: &[NodeReport], format: u32, newest: u32) -> Option<Problem> {
+    // A node that is down, or has a very old release, does not say which format it supports. It counts as old too.
+    let is_old = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest);
+    let old: Vec<String> = reports.iter().filter(is_old).map(name_and_version).collect();
+    let what = format!("the state has format {format} instead of {newest}, because of {}", old.join(", "));
+    let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
+    // If no node is old, the leader raises the format by itself, so there is nothing to report.
+    (format < newest && !old.is_empty()).then(|| Problem::notice("old-format", what, advice))
+}
+
+fn name_and_version(report: &NodeReport) -> String {
+    let name = report.name().unwrap_or(report.id.to_string());
+    match &report.version {
+        Some(version) => format!("node {name} (version {version})"),
+        None => format!("node {name} (down)"),
+    }
+}
