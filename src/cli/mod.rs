@@ -41,12 +41,12 @@ use crate::machine::process::system_log::LogWriter;
 use crate::machine::process::trace;
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
-use args::{CommandLine, Subcommand};
+use args::{CommandLine, Subcommand, SystemdCommand};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use coordinate::{lock, txn, watch};
 use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, ttl, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
-use node::{generate, invite, join, keys, log, member, recover, reload, serve, setup, systemd};
+use node::{generate, invite, join, keys, log, member, reboot, recover, reload, serve, setup, systemd};
 use output::Output;
 use std::process::ExitCode;
 
@@ -110,7 +110,8 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Member(subcommand) => member::run(subcommand, output),
         Subcommand::Mount(args) => mount::mount(args, output),
         Subcommand::Umount(args) => mount::umount(args, output),
-        Subcommand::Remount { force } => block_on(mount::remount(force, output)),
+        Subcommand::Remount { force, timeout } => block_on(mount::remount(force, timeout, output)),
+        Subcommand::Reboot { timeout } => block_on(reboot::reboot(timeout, output)),
         Subcommand::Keys(subcommand) => keys::run(subcommand, output),
         Subcommand::Status(args) => block_on(status::status(args, output)),
         Subcommand::Sessions(args) => block_on(sessions::sessions(args, output)),
@@ -146,7 +147,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Txn(args) => block_on(txn::txn(args, output)),
         Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
         Subcommand::Reload(args) => reload::reload(args, output),
-        Subcommand::Systemd(subcommand) => systemd::run(subcommand),
+        Subcommand::Systemd(subcommand) => systemd::run(subcommand, output),
         Subcommand::Generate { dir } => generate::generate(&dir),
     }
 }
@@ -171,6 +172,8 @@ fn log_filter(subcommand: &Subcommand) -> &'static str {
         Subcommand::Serve(_) => LOG_FILTER,
         // cron runs `status --check`, and would mail each warning about a connection.
         Subcommand::Status(args) if args.check => "off",
+        // These wait while other nodes restart, so failed connections are no news. cron may run `reboot` too.
+        Subcommand::Reboot { .. } | Subcommand::Systemd(SystemdCommand::Restart { .. }) => "error",
         _ => "warn",
     }
 }

@@ -15,7 +15,7 @@
 //! | 3 | `remote` `lock` `mounted_path` | the connection to a cluster; the command that `keelfs lock` supervises; where a local path is in a cluster |
 //! | 4 | `host` `files` | fstab, units, containers, and the processes that use a mount; updating and syncing files through a mount |
 //! | 5 | `mount` `keys` | mount points, and the process of a mount; the CA and its invitations |
-//! | 6 | `node` `cluster` | how the machine's node joins and runs; a whole cluster on this machine |
+//! | 6 | `node` `cluster` `turn` | how the machine's node joins and runs; a whole cluster on this machine; when the node may stop |
 //! | 7 | `setup` `remount` `systemd` | procedures that compose the others; what the units of the package run |
 
 pub mod cluster;
@@ -34,3 +34,4 @@ pub mod remount;
 pub mod settings;
 pub mod setup;
 pub mod systemd;
+pub mod turn;

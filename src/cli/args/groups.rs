@@ -12,7 +12,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Coordinate machines", "lock watch txn"),
     ("Undo and back up", "snapshot history backup nightly verify restore"),
     ("Inspect", "status top doctor check sessions locks metrics bench log"),
-    ("Change the cluster", "member leave recover"),
+    ("Change the cluster", "member leave reboot recover"),
     ("Set up step by step", "keys init join serve reload"),
 ];
 

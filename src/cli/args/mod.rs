@@ -51,6 +51,7 @@ pub use top::*;
 
 use clap::{Args, Parser};
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -125,7 +126,7 @@ pub enum Subcommand {
         Examples:\n  keelfs recover --data /var/lib/keelfs --dry-run\n  keelfs recover --data /var/lib/keelfs"
     )]
     Recover(RecoverArgs),
-    /// Manage the nodes of a cluster: list, add, remove, promote, replace, move
+    /// Manage the nodes of a cluster: list, add, remove, promote, replace, move; hold their format
     #[command(subcommand)]
     Member(MemberCommand),
     /// Mount the tree of a running cluster
@@ -137,13 +138,28 @@ pub enum Subcommand {
     /// Give this machine's mount the installed release and the current options; restarts what uses the mount
     #[command(
         after_help = "Stops the containers and services that use the mount of the node or the mounts of /etc/fstab, \
-        mounts again, and starts them again. Changes nothing if a job or another program uses a mount.\n\n\
+        mounts again, and starts them again. Changes nothing if a job or another program uses a mount. A machine with a node \
+        first waits for its turn, so all machines can run this at once.\n\n\
         Example:\n  keelfs remount"
     )]
     Remount {
         /// Restart the node even if the majority needs it, which pauses all machines
         #[arg(long)]
         force: bool,
+        /// How long to wait for this machine's turn to restart its node
+        #[arg(long, default_value = "5m", value_parser = values::duration)]
+        timeout: Duration,
+    },
+    /// Reboot this machine as soon as the cluster can do without its node
+    #[command(
+        after_help = "Waits for this machine's turn: no other machine has the turn, and a majority is ready without this \
+        machine's node. So all machines can run this at once. If no turn comes, nothing changes, and the exit code is \
+        5.\n\nExample:\n  keelfs reboot"
+    )]
+    Reboot {
+        /// How long to wait for the turn
+        #[arg(long, default_value = "15m", value_parser = values::duration)]
+        timeout: Duration,
     },
     /// Create TLS certificates, which authenticate nodes and clients and encrypt their connections
     #[command(subcommand)]
@@ -152,7 +168,7 @@ pub enum Subcommand {
     #[command(
         after_help = "This is the health probe. The exit code is 0 if a majority of the nodes responds, so that files can be \
         read and changed, and 5 if not.\nOther problems, such as a stopped node or a full disk, are printed, but change \
-        the exit code only with --check.\n\nExamples:\n  keelfs status\n  keelfs status --check\n  keelfs status --wait && reboot\n  \
+        the exit code only with --check.\n\nExamples:\n  keelfs status\n  keelfs status --check\n  keelfs status --wait\n  \
         keelfs status --node 10.0.0.1:7700 --json\n  \
         keelfs status --node localhost --timeout 5 >/dev/null || echo no majority"
     )]

@@ -1,6 +1,7 @@
-//! The arguments of `systemd`, a hidden subcommand. Users do not type it: systemd runs it, from the package's files.
+//! The arguments of `systemd`, a hidden subcommand. Users do not type it: the package's units and scripts run it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum SystemdCommand {
@@ -8,6 +9,12 @@ pub enum SystemdCommand {
     Generate {
         /// The directory of the generated units
         dir: PathBuf,
+    },
+    /// After an upgrade of the package: wait for this machine's turn, and restart the node if it runs
+    Restart {
+        /// How long to wait for the turn
+        #[arg(long, default_value = "5m", value_parser = super::values::duration)]
+        timeout: Duration,
     },
     /// After the node has ended: disable its service, if the cluster has removed the node
     Stopped,

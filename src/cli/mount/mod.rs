@@ -33,9 +33,10 @@ use crate::machine::mount::serving::{self, MountRequest};
 use crate::machine::process::children::detach_from_terminal;
 use crate::machine::process::runtime::{block_on, block_on_one_thread};
 use crate::machine::process::system_log;
-use crate::machine::remount::{self, Remounted};
+use crate::machine::remount::{self, Remounted, WithoutTurn};
 use serde_json::json;
 use std::path::Path;
+use std::time::Duration;
 
 /// The mount option that changes an existing mount.
 const REMOUNT: &str = "remount";
@@ -158,12 +159,13 @@ fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
 }
 
 /// `keelfs remount`
-pub async fn remount(force: bool, output: Output) -> ExitResult {
+pub async fn remount(force: bool, timeout: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can remount: use sudo"));
     }
     // An error in printing must not stop the remount halfway: the terminal may be gone.
     let show_step = |step: &str| _ = output.print_text(step);
-    let Remounted { points, restarted } = remount::run(&find::node_of_package()?, force, &show_step).await?;
+    let without_turn = if force { WithoutTurn::Force } else { WithoutTurn::Wait(timeout) };
+    let Remounted { points, restarted } = remount::run(&find::node_of_package()?, without_turn, &show_step).await?;
     output.show(&json!({ "remounted": points, "restarted": restarted }), || format!("remounted {}", points.join(", ")))
 }

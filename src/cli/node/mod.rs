@@ -9,6 +9,7 @@ pub mod join;
 pub mod keys;
 pub mod log;
 pub mod member;
+pub mod reboot;
 pub mod recover;
 pub mod reload;
 pub mod serve;

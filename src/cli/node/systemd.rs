@@ -1,15 +1,22 @@
-//! `keelfs systemd`: the hidden subcommands that the package's units run at boot and at shutdown, and after a failure.
+//! `keelfs systemd`: the hidden subcommands that the package runs at boot, at shutdown, and after a failure or upgrade.
 
 use crate::cli::args::SystemdCommand;
 use crate::cli::find;
+use crate::cli::output::Output;
 use crate::machine::error::ExitResult;
 use crate::machine::process::runtime::block_on;
 use crate::machine::systemd::{generator, remount, retire_if_removed, shutdown};
+use crate::machine::turn::restart;
 
-pub fn run(command: SystemdCommand) -> ExitResult {
+pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
     match command {
         // At each boot and reload of systemd: orders other units around the node and the mounts.
         SystemdCommand::Generate { dir } => generator::generate(&dir),
+        // After an upgrade of the package.
+        SystemdCommand::Restart { timeout } => {
+            let show_step = |step: &str| _ = output.print_text(&format!("keelfs: {step}"));
+            block_on(restart::run(timeout, &show_step))
+        }
         // After the node's service has stopped: disables the service if the node has left its cluster.
         SystemdCommand::Stopped => retire_if_removed(&find::node_of_package()?),
         // Mounts a line of `/etc/fstab` again whenever the process of its mount is killed.

@@ -2,9 +2,10 @@
 //!
 //! There are two kinds of children. [`children`] handles long-running processes of keelfs, such as the mount that a
 //! node starts. [`programs`] runs tools such as `systemctl`, and waits for their output. The remaining modules set up
-//! this process itself: its runtime, its log, and its protection from the OOM killer.
+//! this process itself: its runtime, its log, and its protection from signals and the OOM killer.
 
 pub mod children;
+pub mod interruption;
 pub mod oom;
 pub mod programs;
 pub mod runtime;

@@ -214,7 +214,7 @@ has_said 'cannot look up keel5'
 no_match 'member remove' said
 refused 'not compared: node 4' ssh keel1 keelfs check
 refused 'cannot look up keel5' ssh keel1 keelfs doctor
-refused 'the majority needs node 1' ssh keel1 keelfs remount
+refused 'the majority needs node 1' ssh keel1 keelfs remount --timeout 0
 says 'keel5 is removed' ssh keel1 keelfs member remove keel5
 
 # The name of keys does not show which node depends on them.

@@ -1,0 +1,17 @@
+//! `keelfs reboot`. [`reboot::run`] does the work.
+
+use crate::cli::output::Output;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::turn::reboot;
+use serde_json::json;
+use std::time::Duration;
+
+pub async fn reboot(limit: Duration, output: Output) -> ExitResult {
+    if !rustix::process::geteuid().is_root() {
+        return Err(ExitError::failed("only root can reboot: use sudo"));
+    }
+    // An error in printing must not end the turn: the terminal may be gone.
+    let show_step = |step: &str| _ = output.print_text(step);
+    let show_ordered = || _ = output.show(&json!({ "rebooting": true }), || "this machine reboots".into());
+    reboot::run(limit, &show_step, show_ordered).await
+}

@@ -1,0 +1,148 @@
+//! Machines take turns to stop their nodes, so that an upgrade or a round of reboots never costs the majority.
+//!
+//! For example, Ansible upgrades three machines in the same second. Each sees two other ready nodes, and if all went
+//! on, the cluster would stand. So before keelfs stops a node on purpose, the machine waits for its *turn*: no other
+//! machine has the turn, and a majority is ready without this machine's node.
+//!
+//! No node keeps track of turns. A machine that wants the turn opens a [`Notice::Turn`], which is a session. So the log
+//! orders the notices, and the notice of a dead machine expires. One try has these steps:
+//!
+//! 1. Open the notice.
+//! 2. Read all notices. Give up if an older notice asks for the turn, or if the machine of a voter shuts down.
+//! 3. Ask the nodes. Give up unless a majority is ready without this node.
+//! 4. Stop the node, and close the notice only after that.
+//!
+//! Of two machines that try together, the one with the younger notice finds the older notice, or else finds the other
+//! node down. A machine that gives up closes its notice, and tries again later. If it kept the notice, it would block
+//! the machine whose node is not ready, and whose restart may be the remedy.
+//!
+//! `tests/models/turns.rs` shows that each of these rules is needed.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `rule` | steps 2 and 3, and who needs no turn |
+//! | `restart` | the restart of the node in an upgrade of the package |
+//! | `reboot` | `keelfs reboot` |
+
+pub mod reboot;
+pub mod restart;
+mod rule;
+
+pub use rule::{Exemption, Obstacle};
+
+use crate::fs::SessionId;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::{manager, mounts};
+use crate::machine::process::children::{Daemon, Service};
+use crate::machine::remote::{Remote, all_sessions};
+use crate::monitor::notice::Notice;
+use crate::net::NodeId;
+use crate::node::DataDirectory;
+use crate::proxy::Proxy;
+use crate::timing::MAJORITY_TIMEOUT_LONG;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why this machine may stop its node now.
+pub enum Permission {
+    /// The machine has the turn, while the session of `notice` is open.
+    Turn { node: NodeId, notice: Proxy },
+    /// The machine needs no turn.
+    Exempt(Exemption),
+}
+
+impl Permission {
+    /// Lets the next machine have the turn. If this process ends without this call, the turn ends when its session
+    /// expires.
+    pub async fn release(self) {
+        if let Permission::Turn { notice, .. } = self {
+            notice.close().await;
+        }
+    }
+}
+
+/// Waits until this machine may stop its node. Tries at least once, and after `limit` returns the obstacle of the last
+/// try. `show_step` gets a line whenever the machine begins to wait for something else.
+pub async fn wait(limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permission, Obstacle> {
+    let begun = Instant::now();
+    let mut last_told = String::new();
+    loop {
+        let obstacle = match Box::pin(try_once()).await {
+            Ok(permission) => return Ok(permission),
+            Err(obstacle) => obstacle,
+        };
+        if begun.elapsed() >= limit {
+            return Err(obstacle);
+        }
+        let reason = obstacle.to_string();
+        if reason != last_told {
+            show_step(&format!("waiting for the turn of this machine, because {reason}"));
+            last_told = reason;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn try_once() -> Result<Permission, Obstacle> {
+    let Some(node) = running_node()? else { return Ok(Permission::Exempt(Exemption::NoNode)) };
+    let remote = cluster()?;
+    if let Some(exemption) = rule::exemption(&remote.roster().await?, node) {
+        return Ok(Permission::Exempt(exemption));
+    }
+
+    // This first check grants nothing. It keeps a machine that must wait anyway from writing to the log, and from
+    // leaving a notice behind if the user presses Ctrl-C.
+    check(node, None).await?;
+
+    let notice = remote.proxy(&Notice::Turn(node).purpose());
+    let opened = notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
+    let session = opened.map_err(|why| ExitError::call("open", "a session", &why))?;
+    match check(node, Some(session)).await {
+        Ok(()) => Ok(Permission::Turn { node, notice }),
+        Err(obstacle) => {
+            notice.close().await;
+            Err(obstacle)
+        }
+    }
+}
+
+/// Steps 2 and 3 of a try. `own_notice` is the session of this machine's notice, once that is open.
+async fn check(node: NodeId, own_notice: Option<SessionId>) -> Result<(), Obstacle> {
+    let remote = cluster()?;
+    // Read the notices before asking the nodes. In the other order, a node could answer that it is ready, stop, and
+    // have its notice closed before the notices are read.
+    let notices = open_notices(&remote).await?;
+    let roster = remote.roster().await?;
+    rule::check_notices(&notices, &roster, own_notice)?;
+    rule::check_majority(&remote.reports(&roster).await, &roster, node)
+}
+
+/// The open notices, the oldest first.
+async fn open_notices(remote: &Remote) -> ExitResult<Vec<(SessionId, Notice)>> {
+    let tree = remote.tree().await?;
+    let sessions = all_sessions(&tree).await.map_err(|why| ExitError::call("list", "the sessions", &why))?;
+    Ok(sessions.iter().filter_map(|entry| Some((entry.session, Notice::parse(&entry.label)?))).collect())
+}
+
+/// A new connection to the cluster, with a time limit of its own.
+fn cluster() -> ExitResult<Remote> {
+    mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)
+}
+
+/// The id of this machine's node, if the node may be running. Fails if the service runs, but its id cannot be read.
+fn running_node() -> ExitResult<Option<NodeId>> {
+    let data = mounts::data_of_node();
+    let has_node = DataDirectory::exists(&data);
+    let may_run = match manager::node_process() {
+        Ok(Some(_)) => true,
+        // The administrator may have started the node without its service.
+        Ok(None) => has_node && Daemon::find(&Service::AnyNode).is_some(),
+        Err(_) => has_node,
+    };
+    if !may_run {
+        return Ok(None);
+    }
+    Ok(Some(DataDirectory::read_identity(&data)?.node))
+}

@@ -1,0 +1,109 @@
+//! `keelfs reboot`: reboots this machine in its turn.
+//!
+//! `systemctl reboot` only orders the reboot. logind may then delay the shutdown, for example by 30 s while
+//! unattended-upgrades finishes. Meanwhile the node looks ready, although nothing can keep it from stopping. So this
+//! process keeps the turn until the shutdown has begun, and has opened a notice of its own (see `systemd::shutdown`).
+//! Other machines wait for that notice as they wait for a turn, and it stays open until the node is down.
+
+use super::{cluster, open_notices};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::{manager, mounts};
+use crate::machine::process::interruption::Interruption;
+use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use crate::monitor::notice::Notice;
+use crate::net::NodeId;
+use crate::node::DataDirectory;
+use crate::proxy::Proxy;
+use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long logind may delay the shutdown. The default of its setting `InhibitDelayMaxSec` is 5 s.
+const DELAY_MAX: Duration = Duration::from_secs(30 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Waits up to `limit` for the turn, and orders the reboot. `show_ordered` is called once the order is accepted,
+/// because the user's terminal may be gone before this function returns.
+pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl FnOnce()) -> ExitResult {
+    if !manager::has_systemd() {
+        return Err(ExitError::failed(
+            "systemd does not run this machine: run `keelfs status --wait`, and then reboot",
+        ));
+    }
+    // The shutdown ends the programs that use a mount, as this process would by a working directory there.
+    std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
+    let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
+        let why = format!("this machine has not got its turn, because {obstacle}. Nothing was changed");
+        ExitError::new(Exit::Unavailable, format!("{why}. To reboot anyway, run `systemctl reboot`"))
+    })?;
+    let announcement = Announcement::open().await;
+
+    // The order cannot be taken back, so from here on neither Ctrl-C nor a logout may end the turn.
+    let _interruption = Interruption::listen()?;
+    // `output` itself fails if systemctl hangs. The order may have been accepted then, so the notices are left to expire.
+    let (_, refusal) = programs::output(Command::new("systemctl").arg("reboot"), ANSWER_TIMEOUT)?;
+    // A shutdown that begins at once may kill systemctl, which then looks like a refusal.
+    if let Some(refusal) = refusal
+        && !has_shutdown_begun()
+    {
+        if let Some(announcement) = announcement {
+            announcement.notice.close().await;
+        }
+        permission.release().await;
+        return Err(refusal);
+    }
+    show_ordered();
+
+    timeout(DELAY_MAX, wait_for_shutdown())
+        .await
+        .map_err(|_| ExitError::failed("the shutdown has not begun: see `systemd-inhibit --list`"))?;
+    // Unless the shutdown is seen to have a notice, the notices of this process stay until they expire.
+    if let Some(announcement) = announcement
+        && timeout(MAJORITY_TIMEOUT_LONG, announcement.wait_until_repeated()).await.is_ok()
+    {
+        announcement.notice.close().await;
+        permission.release().await;
+    }
+    Ok(())
+}
+
+fn has_shutdown_begun() -> bool {
+    manager::is_shutting_down().unwrap_or(false)
+}
+
+async fn wait_for_shutdown() {
+    while !has_shutdown_begun() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A notice that this machine shuts down, opened before the shutdown does so itself. A turn shows only to machines that
+/// ask for one. This notice also makes `keelfs status --wait` wait, in all releases.
+struct Announcement {
+    node: NodeId,
+    notice: Proxy,
+}
+
+impl Announcement {
+    /// `None`: the machine has no node, or reaches no majority.
+    async fn open() -> Option<Announcement> {
+        let identity = DataDirectory::read_identity(&mounts::data_of_node()).ok().filter(|own| !own.removed)?;
+        let notice = cluster().ok()?.proxy(&Notice::Mounts(Some(identity.node)).purpose());
+        notice.session(Instant::now() + MAJORITY_TIMEOUT).await.ok()?;
+        Some(Announcement { node: identity.node, notice })
+    }
+
+    /// Waits until another session announces the shutdown of this node.
+    async fn wait_until_repeated(&self) {
+        while !Box::pin(self.is_repeated()).await.unwrap_or(false) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn is_repeated(&self) -> ExitResult<bool> {
+        let notices = open_notices(&cluster()?).await?;
+        let own = self.notice.live_session();
+        Ok(notices.iter().any(|(session, notice)| *session != own && notice.node() == Some(self.node)))
+    }
+}

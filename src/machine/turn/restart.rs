@@ -1,0 +1,69 @@
+//! Restarts the node in this machine's turn. The package's script `postinst` does that after an upgrade.
+//!
+//! The machine keeps the turn until its node is ready again. So with five nodes too, only one node is down at a time.
+//!
+//! The program of the new package does the waiting, and needs nothing new from the nodes. So the turns also work
+//! while all nodes run an earlier release.
+
+use super::{Exemption, Permission, cluster};
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::host::manager::NODE_UNIT;
+use crate::machine::process::programs;
+use crate::monitor::health::TO_RESTART_IN_TURN;
+use crate::net::NodeId;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How long the node may take to restart, and then again to become ready. Without a majority it never does, and the
+/// installation must end anyway.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Waits up to `limit` for the turn, and restarts the node if it runs.
+pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
+    let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
+        let why =
+            format!("the node keeps running the previous program, because {obstacle}. Later, {TO_RESTART_IN_TURN}");
+        ExitError::new(Exit::Unavailable, why)
+    })?;
+    if matches!(permission, Permission::Exempt(Exemption::NoNode)) {
+        return Ok(());
+    }
+
+    let restarted = restart(&permission).await;
+    permission.release().await;
+    restarted.map_err(|why| {
+        ExitError::failed(format!("the node is not ready after its restart: {why}. See `journalctl -u keelfs`"))
+    })
+}
+
+async fn restart(permission: &Permission) -> ExitResult {
+    // Unlike systemctl, this helper of Debian obeys an administrator who forbids restarts by `policy-rc.d`.
+    programs::run(Command::new("deb-systemd-invoke").args(["try-restart", NODE_UNIT]), READY_TIMEOUT)?;
+    match permission {
+        Permission::Turn { node, .. } => wait_until_ready(*node).await,
+        Permission::Exempt(_) => Ok(()),
+    }
+}
+
+/// Waits until the majority can rely on this voter again.
+async fn wait_until_ready(node: NodeId) -> ExitResult {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        let checked = Box::pin(check_ready(node)).await;
+        if checked.is_ok() || Instant::now() >= deadline {
+            return checked;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn check_ready(node: NodeId) -> ExitResult {
+    let remote = cluster()?;
+    let readiness = remote.readiness(&remote.roster().await?).await;
+    match readiness.unready.get(&node) {
+        Some(fault) => Err(ExitError::failed(format!("it {fault}"))),
+        None => Ok(()),
+    }
+}
