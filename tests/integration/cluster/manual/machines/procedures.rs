@@ -159,11 +159,18 @@ fn three_nodes_and_web(count: u8) -> Option<Machines> {
 }
 
 fn upgrade_while_programs_write(machines: &Machines) {
-    let [packages, mounts] = &commands_of(UPGRADES)[..] else { panic!("{UPGRADES} should have two examples") };
+    let [packages, mounts, hold, release] = &commands_of(UPGRADES)[..] else {
+        panic!("{UPGRADES} should have four examples")
+    };
+    let is_held = || machines.run(2, "keelfs status").expect_success().stdout.contains("the format is held");
     let writers = Writers::start(machines, 3);
+    machines.run(ADMIN, &hold.text).expect_success();
     machines.run(ADMIN, &packages.text).expect_success();
     writers.stop(machines);
     machines.run(ADMIN, &mounts.text).expect_success();
+    assert!(is_held(), "the hold survives the restarts");
+    machines.run(ADMIN, &release.text).expect_success();
+    assert!(!is_held());
 }
 
 /// At these addresses, each member reaches itself instead of the new node.
