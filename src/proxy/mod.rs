@@ -92,7 +92,7 @@ impl Client {
 impl Proxy {
     fn new(client: &Client, label: &str) -> Proxy {
         let shared = Arc::new(ProxyParts::new(client.for_session(), label));
-        tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
+        tokio::spawn(session::keepalive::run(Arc::downgrade(&shared)));
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
 

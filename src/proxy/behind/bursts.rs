@@ -98,16 +98,16 @@ impl Bursts {
         Some(&burst.previous.as_ref()?.used_twice)
     }
 
-    /// Note that a change has used this inode.
-    pub fn note_used(&mut self, ino: Ino, now: Instant) {
+    /// Add an inode that a change has used to the running burst.
+    pub fn add_used_inode(&mut self, ino: Ino, now: Instant) {
         let Some(burst) = self.running(now) else { return };
         if burst.used.len() < INODES_MAX && !burst.used.contains(&ino) {
             burst.used.push(ino);
         }
     }
 
-    /// Note a change that was queued, or could have been. `pause` is the time since the previous change.
-    pub fn note_change(&mut self, pause: Duration, now: Instant) {
+    /// Count a change that was queued, or could have been. `pause` is the time since the previous change.
+    pub fn count_change(&mut self, pause: Duration, now: Instant) {
         if let Some(burst) = self.running(now)
             && pause < QUICK_PAUSE
         {
@@ -115,9 +115,9 @@ impl Bursts {
         }
     }
 
-    /// Note that a call has just waited for the cluster for this time. If the wait began during a burst, the burst is
-    /// extended by that time, but ends at most `BURST_TIME` from now.
-    pub fn note_waited(&mut self, time: Duration, now: Instant) {
+    /// Extend the burst by the time that a call has just waited for the cluster, if that wait began during the burst.
+    /// The burst ends at most `BURST_TIME` from now.
+    pub fn extend_by_wait(&mut self, time: Duration, now: Instant) {
         let Some(burst) = &mut self.latest else { return };
         let extended_end = burst.end + time;
         // The wait began at `now - time`. So this is `now - time < burst.end`, with `time` added to both sides.
@@ -127,7 +127,7 @@ impl Bursts {
         }
     }
 
-    /// Note that the running burst does not pay.
+    /// Mark the running burst as one that does not pay.
     pub fn spoil(&mut self, now: Instant) {
         if let Some(burst) = self.running(now) {
             burst.is_spoiled = true;

@@ -18,6 +18,7 @@ use keelfs_fs::{Answer, Ino, SessionId, Shadow};
 use keelfs_protocol::Failure;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
@@ -83,35 +84,35 @@ impl WriteBehindClient {
         }
     }
 
-    /// Wait until `check` returns a value. It runs at once, and again whenever the sender has made progress.
+    /// Wait until `check` is ready. It runs at once, and again whenever the sender has made progress.
     pub(super) async fn wait_for<T>(
         &self,
         deadline: Instant,
-        mut check: impl FnMut(&mut Holder) -> Option<T>,
+        mut check: impl FnMut(&mut Holder) -> Poll<T>,
     ) -> Result<T, Failure> {
         loop {
             // Listen before the check, so that progress between the check and the wait is not missed.
             let progress = self.progress.notified();
             let checked = check(&mut self.holder.lock());
-            if let Some(value) = checked {
+            if let Poll::Ready(value) = checked {
                 return Ok(value);
             }
             self.wake_sender.notify_one();
             let begun = Instant::now();
             timeout_at(deadline.into(), progress).await.or(Err(Failure::Backlog))?;
-            self.note_waited(begun);
+            self.exclude_wait(begun);
         }
     }
 
-    /// Record that a call has waited for the cluster since this time. The [policy](super::policy) borrows inodes only
-    /// if changes follow each other quickly, and would otherwise mistake this wait for a pause of the program.
-    pub fn note_waited(&self, since: Instant) {
-        self.holder.lock().policy.note_waited(since.elapsed(), Instant::now());
+    /// Do not count a call's wait for the cluster as a pause of its program. The [policy](super::policy) borrows inodes
+    /// only if changes follow each other quickly.
+    pub fn exclude_wait(&self, since: Instant) {
+        self.holder.lock().policy.exclude_wait(since.elapsed(), Instant::now());
     }
 
     /// Wait until the sender has made this condition true.
     pub(super) async fn wait_until(&self, deadline: Instant, is_true: impl Fn(&Holder) -> bool) -> Result<(), Failure> {
-        self.wait_for(deadline, |holder| if is_true(holder) { Some(()) } else { None }).await
+        self.wait_for(deadline, |holder| if is_true(holder) { Poll::Ready(()) } else { Poll::Pending }).await
     }
 
     /// Wait until the cluster has the entry of the queue with this number, or the queue was given up.
@@ -128,14 +129,14 @@ impl WriteBehindClient {
 
     /// Wait until all completed changes are durable. Fails if the caller may have lost changes.
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
-        self.holder.lock().policy.note_sync(Instant::now());
+        self.holder.lock().policy.charge_for_sync(Instant::now());
         // `SyncWithoutWait` is a deliberate bug that the tests must find: `fsync` returns before changes are durable.
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
             self.wait_all_confirmed(deadline).await.or(Err(Failure::Unknown))?;
         }
         // The wait also ends if the queue is given up, so check whether the caller has lost changes.
-        self.check_caller().await.map(drop)
+        self.check_not_fenced().await.map(drop)
     }
 
     /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
@@ -146,8 +147,7 @@ impl WriteBehindClient {
             let confirmed = {
                 let mut holder = self.holder.lock();
                 holder.is_closing = true;
-                // Ask for no further inodes.
-                holder.wanted = None;
+                holder.next_grant = None;
                 if holder.delegation.is_none() && holder.queue.is_empty() {
                     break;
                 }

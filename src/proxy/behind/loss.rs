@@ -23,11 +23,25 @@ use std::time::{Duration, Instant};
 /// How long one try to report a loss may take.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 
+/// What is known about whether a caller is *fenced*: its program may have lost changes, and must make no further ones.
+#[derive(Clone, Copy)]
+pub(super) enum FenceCheck {
+    /// The command is allowed even for a fenced program.
+    Exempt,
+    /// The caller was not fenced when [`Holder::lost_changes`] had this value.
+    Passed { lost_changes: usize },
+}
+
+impl FenceCheck {
+    /// Whether there was a loss since the check, which must then be repeated.
+    pub(super) fn is_outdated(self, holder: &Holder) -> bool {
+        matches!(self, FenceCheck::Passed { lost_changes } if lost_changes != holder.lost_changes)
+    }
+}
+
 impl WriteBehindClient {
-    /// Fail if the calling program may have lost changes. Otherwise, return how many changes this client has lost so
-    /// far. If [`Holder::lost_changes`] later differs from that number, there was a new loss, and the check must be
-    /// repeated.
-    pub(super) async fn check_caller(&self) -> Result<usize, Failure> {
+    /// Fail if the calling program may have lost changes.
+    pub(super) async fn check_not_fenced(&self) -> Result<FenceCheck, Failure> {
         let lost = self.holder.lock().lost_changes;
         let has_lost = match (self.programs.get(), caller::thread()) {
             (Some(programs), Some(thread)) => programs.has_lost(thread).await,
@@ -37,7 +51,10 @@ impl WriteBehindClient {
             // The front end cannot tell programs apart, so any loss affects all callers.
             (None, _) => lost > 0,
         };
-        if has_lost { Err(Failure::Stopped("queued changes are lost".into())) } else { Ok(lost) }
+        if has_lost {
+            return Err(Failure::Stopped("queued changes are lost".into()));
+        }
+        Ok(FenceCheck::Passed { lost_changes: lost })
     }
 
     /// Drop the queue and the delegation, and report what is lost. `why` is the cause, for the error message.
@@ -64,10 +81,10 @@ impl WriteBehindClient {
         // The cache gives no answers about what a queued change touches. End that for the unsent changes; the sender
         // does the same for the requests in flight. The front end must drop all that it has cached, because answers of
         // the shadow may show the lost changes.
-        let touched = holder.clear();
+        let touched = holder.discard_queue_and_delegation();
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(touched);
-            cache.invalidate_shadow_answers(None);
+            cache.invalidate_all_shadow_answers();
         }
 
         // Report even a count of 0. The cluster records a possible loss when a session ends with a delegation, and a

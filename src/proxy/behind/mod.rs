@@ -40,7 +40,7 @@ mod walk;
 
 pub(crate) use calls::WriteBehindClient;
 pub use calls::{WriteBehind, WriteBehindStatus};
-pub(crate) use changes::CommandCall;
+pub(crate) use changes::{CommandCall, Queueing};
 pub use programs::Programs;
 
 use crate::session::shared::ProxyParts;

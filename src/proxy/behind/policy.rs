@@ -84,6 +84,23 @@ impl Reason {
     }
 }
 
+/// Whether to ask for a grant of the inodes that a change needs.
+#[derive(PartialEq, Eq)]
+pub enum Decision {
+    Borrow,
+    StaySynchronous(Reason),
+}
+
+/// How much of the tree is in the way of the client that has caused a recall.
+#[derive(Clone, Copy)]
+pub enum Conflict {
+    /// Only what is borrowed now.
+    BorrowedInodes,
+    /// Everything below a directory that is above the borrowed inodes, and that the other client wants to rename, for
+    /// example. Any new grant below that directory would block the other client again.
+    WholeSubtree,
+}
+
 /// What a client remembers in order to decide about grants.
 #[derive(Default)]
 pub struct Policy {
@@ -137,22 +154,35 @@ impl Policy {
         self.last_busy.is_none_or(|last| now > last + IDLE_TIME) && self.bursts.expected(now).is_none()
     }
 
-    /// Note a change. `reason` says why it is synchronous; `None`: it was queued.
-    pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
-        let gap = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
+    /// Count a change that was queued. It lengthens the streak, and earns credit.
+    pub fn count_queued_change(&mut self, now: Instant) {
+        let gap = self.gap_since_last_change(now);
+        let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
+        self.streak = STREAK.min(streak_before + 1);
+        self.bursts.count_change(gap, now);
+        self.earn_credit(now);
+    }
 
-        // A change that was synchronous only because the client is idle could have been queued too.
-        let could_be_queued = matches!(reason, None | Some(Reason::Idle));
+    /// Count a change that was not queued. It earns credit too, but ends the streak unless it could have been queued.
+    pub fn count_synchronous_change(&mut self, reason: Reason, now: Instant) {
+        let could_be_queued = reason == Reason::Idle;
         if could_be_queued {
-            let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
-            self.streak = STREAK.min(streak_before + 1);
-            self.bursts.note_change(gap, now);
+            self.count_queued_change(now);
         } else {
-            self.streak = 0;
+            self.reset_streak();
             self.bursts.spoil(now);
+            self.earn_credit(now);
         }
+    }
 
-        self.credit = CREDIT_MAX.min(self.credit.saturating_sub(gap) + CHANGE_CREDIT);
+    fn gap_since_last_change(&self, now: Instant) -> Duration {
+        self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last))
+    }
+
+    /// Add the credit for one change, after the gap before that change has used credit up.
+    fn earn_credit(&mut self, now: Instant) {
+        let left = self.credit.saturating_sub(self.gap_since_last_change(now));
+        self.credit = CREDIT_MAX.min(left + CHANGE_CREDIT);
         self.has_changed_since_sync = true;
         self.last_active = Some(now);
         if self.credit >= BUSY_CREDIT {
@@ -160,8 +190,8 @@ impl Policy {
         }
     }
 
-    /// Note an `fsync` or a similar call, which waits for the cluster in spite of any grant.
-    pub fn note_sync(&mut self, now: Instant) {
+    /// Subtract credit for an `fsync` or a similar call, which waits for the cluster in spite of any grant.
+    pub fn charge_for_sync(&mut self, now: Instant) {
         self.bursts.spoil(now);
         if self.has_changed_since_sync {
             self.credit = self.credit.saturating_sub(SYNC_COST);
@@ -169,53 +199,52 @@ impl Policy {
         self.has_changed_since_sync = false;
     }
 
-    /// Note that a call has just waited for the cluster for this time. The program has not chosen that gap between its
-    /// changes, so the wait must not use up credit.
-    pub fn note_waited(&mut self, time: Duration, now: Instant) {
-        self.bursts.note_waited(time, now);
+    /// Let the time that a call has just waited for the cluster use up no credit: the program has not chosen that gap.
+    pub fn exclude_wait(&mut self, time: Duration, now: Instant) {
+        self.bursts.extend_by_wait(time, now);
         let move_forward = |last: Instant| now.min(last + time);
         self.last_active = self.last_active.map(move_forward);
         self.last_busy = self.last_busy.map(move_forward);
     }
 
-    /// Note that the delegation has ended.
-    pub fn note_return(&mut self, was_recalled: bool, now: Instant) {
-        // The client that has recalled the delegation can go on only now, so the suspension starts again.
-        if was_recalled && let Some(suspension) = &mut self.suspension {
-            suspension.start = now;
-        }
-        // The changes under the ended delegation do not count towards the next grant.
+    pub fn reset_streak(&mut self) {
         self.streak = 0;
     }
 
-    /// Decide whether to ask for a grant of these inodes, which a change needs. `Err` says why the change is
-    /// synchronous instead. If the client is idle, this may begin a burst.
-    pub fn may_ask(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
+    /// Let the latest suspension begin again, with its whole length.
+    pub fn restart_suspension(&mut self, now: Instant) {
+        if let Some(suspension) = &mut self.suspension {
+            suspension.start = now;
+        }
+    }
+
+    /// Decide about a grant of these inodes, which a change needs. If the client is idle, this may begin a burst.
+    pub fn decide_grant(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         if let Some(suspension) = &self.suspension
             && now < suspension.start + suspension.length
         {
-            return Err(suspension.reason);
+            return Decision::StaySynchronous(suspension.reason);
         }
         if inodes.contains(&Ino::ROOT) {
-            return Err(Reason::Root);
+            return Decision::StaySynchronous(Reason::Root);
         }
         if inodes.iter().any(|ino| self.is_paused(*ino, now)) {
-            return Err(Reason::Shared);
+            return Decision::StaySynchronous(Reason::Shared);
         }
         if self.streak < STREAK || self.is_idle(now) {
-            return self.may_ask_while_idle(inodes, now);
+            return self.decide_by_burst(inodes, now);
         }
-        Ok(())
+        Decision::Borrow
     }
 
     /// A client that is idle, or whose streak is too short, borrows only for a burst that is expected to save time. The
     /// first inode begins a burst unless one is running, and all inodes count as used by that burst.
-    fn may_ask_while_idle(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
+    fn decide_by_burst(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         for ino in inodes {
             self.bursts.begin(*ino, now);
-            self.bursts.note_used(*ino, now);
+            self.bursts.add_used_inode(*ino, now);
         }
-        if self.bursts.expected(now).is_some() { Ok(()) } else { Err(Reason::Idle) }
+        if self.bursts.expected(now).is_some() { Decision::Borrow } else { Decision::StaySynchronous(Reason::Idle) }
     }
 
     pub fn is_paused(&self, ino: Ino, now: Instant) -> bool {
@@ -236,18 +265,16 @@ impl Policy {
         length
     }
 
-    /// Note a recall, and suspend borrowing. [`Cause::Inode`] names the inode that the other client needs. `is_above`
-    /// says that this inode is not borrowed itself, but is a directory above borrowed inodes, on whose whole tree the
-    /// other client's command acts. Other causes ignore `is_above`.
-    pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
+    /// Suspend borrowing after a recall, and pause the inode that the other client needs, if the cause names one.
+    pub fn suspend(&mut self, cause: Cause, conflict: Conflict, now: Instant) {
         self.bursts.spoil(now);
         let (length, reason) = match cause {
             Cause::Inode(ino) => {
                 let pause = self.pause(ino, now);
-                // If the other client needs a directory above the borrowed inodes, a grant of any inode below that
-                // directory would block that client again. So then nothing is borrowed during the directory's pause.
-                let length = if is_above { pause } else { YIELD_TIME };
-                (length, Reason::Shared)
+                match conflict {
+                    Conflict::BorrowedInodes => (YIELD_TIME, Reason::Shared),
+                    Conflict::WholeSubtree => (pause, Reason::Shared),
+                }
             }
             Cause::View | Cause::Expiry => (YIELD_TIME, Reason::Shared),
             Cause::Space => (PAUSE_MIN, Reason::Space),
@@ -257,7 +284,7 @@ impl Policy {
     }
 
     /// Remember a page of a listing, for [`Policy::listed_with`].
-    pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
+    pub fn remember_page(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
         // One grant asks for at most `QUEUED_ITEMS_MAX` inodes, so no more files are remembered.
         let inodes = files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect();
@@ -286,13 +313,13 @@ mod tests {
         let mut now = Instant::now();
         for _ in 0..100 {
             for _ in 0..changes {
-                let Err(reason) = policy.may_ask(&[Ino(2)], now) else { return true };
-                policy.note_change(Some(reason), now);
+                let Decision::StaySynchronous(reason) = policy.decide_grant(&[Ino(2)], now) else { return true };
+                policy.count_synchronous_change(reason, now);
                 now += round;
-                policy.note_waited(round, now);
+                policy.exclude_wait(round, now);
             }
             if syncs {
-                policy.note_sync(now);
+                policy.charge_for_sync(now);
             }
             now += Duration::from_millis(pause_ms);
         }
@@ -313,11 +340,11 @@ mod tests {
     fn visit(policy: &mut Policy, now: &mut Instant, changes: usize, inodes: &[Ino]) -> bool {
         let round = Duration::from_millis(200);
         *now += Duration::from_secs(100);
-        let borrows = policy.may_ask(inodes, *now).is_ok();
+        let borrows = policy.decide_grant(inodes, *now) == Decision::Borrow;
         for _ in 0..changes {
-            policy.note_change(Some(Reason::Idle), *now);
+            policy.count_synchronous_change(Reason::Idle, *now);
             *now += round;
-            policy.note_waited(round, *now);
+            policy.exclude_wait(round, *now);
         }
         borrows
     }
@@ -331,9 +358,9 @@ mod tests {
         assert!(visit(policy, now, 1, here));
         assert!(!policy.is_idle(*now) && policy.is_idle(*now + 2 * IDLE_TIME));
         assert!(!visit(policy, now, 5, here), "one change has not paid");
-        policy.note_sync(*now);
+        policy.charge_for_sync(*now);
         assert!(!visit(policy, now, 5, here), "after a sync");
-        policy.note_recall(Cause::Inode(Ino(2)), false, *now);
+        policy.suspend(Cause::Inode(Ino(2)), Conflict::BorrowedInodes, *now);
         assert!(!visit(policy, now, 5, here), "after a recall");
         *now += Duration::from_secs(3600);
         assert!(!visit(policy, now, 5, here), "too long ago");

@@ -142,13 +142,22 @@ impl Queue {
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_of_one_second
     }
 
-    /// Whether it pays to send the next request while others are in flight: the link is fast, and the unsent entries
-    /// have the data of a large file, but no grant or return. The data counts as that of a large file if the next entry
-    /// fills at least half of a request, and all unsent entries together fill a whole one.
-    pub fn has_stream(&self) -> bool {
+    /// Whether the unconfirmed changes have enough bytes for a whole request.
+    pub fn fills_request(&self) -> bool {
+        self.bytes >= BODY_BYTES_MAX
+    }
+
+    /// Whether it pays to send the next request while others are in flight.
+    pub fn is_worth_streaming(&self) -> bool {
         let is_link_fast = self.rate >= STREAM_RATE_MIN;
+        is_link_fast && self.has_data_of_large_file()
+    }
+
+    /// Whether the next entry fills at least half of a request, and all unsent entries together fill a whole one, with
+    /// no grant or return among them.
+    fn has_data_of_large_file(&self) -> bool {
         let is_next_large = self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2);
-        if !is_link_fast || !is_next_large {
+        if !is_next_large {
             return false;
         }
         let has_only_changes = self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)));
@@ -169,9 +178,9 @@ impl Queue {
         self.changed.keys().copied().collect()
     }
 
-    /// The number of the last unconfirmed entry that changes this inode; 0: there is none.
-    pub fn last_entry_changing(&self, ino: Ino) -> u64 {
-        self.changed.get(&ino).copied().unwrap_or(0)
+    /// The number of the last unconfirmed entry that changes this inode.
+    pub fn last_entry_changing(&self, ino: Ino) -> Option<u64> {
+        self.changed.get(&ino).copied()
     }
 
     /// Whether an unconfirmed change may alter any of these bytes.
@@ -198,33 +207,37 @@ impl Queue {
         if !self.last_entry_can_take(&more, file) {
             self.push(QueuedStep::Changes(Vec::new()));
         }
+        self.record_in_summary(&change, &more, altered);
+        self.append_to_last_entry(change, more);
+    }
 
-        // Record what this entry changes, so that reads of it can wait for the entry. The change of a name counts as a
-        // change of its directory. `change.made` is the inode that the change creates, if any.
-        let touched_inodes = more.touched.iter().map(|touch| match touch.object() {
+    /// Record what a change in the last entry modifies, so that reads of that can wait for the entry, and count it.
+    fn record_in_summary(&mut self, change: &Change, payload: &Payload, altered: Option<AlteredBytes>) {
+        let versioned_file = altered.as_ref().map(|altered| altered.file);
+        let created_inode = change.made;
+        // The change of a name counts as a change of its directory.
+        let touched_inodes = payload.touched.iter().map(|touch| match touch.object() {
             Object::Inode(ino) | Object::Name(ino, _) => ino,
         });
-        for ino in touched_inodes.chain(file).chain(change.made) {
+        for ino in touched_inodes.chain(versioned_file).chain(created_inode) {
             self.changed.insert(ino, self.last);
         }
         if let Some(altered) = altered {
             self.altered.push_back((self.last, altered));
         }
         self.last_change = self.last;
-        self.versioned_file = self.versioned_file.or(file);
+        self.versioned_file = self.versioned_file.or(versioned_file);
         self.changes += 1;
-        self.bytes += more.bytes();
+        self.bytes += payload.bytes();
+    }
 
-        // By now the last entry is an unsent list of changes, so this pattern always matches.
-        if let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() {
-            payload.add(more);
-            let is_merged = match changes.last_mut() {
-                Some(last) => merge_writes(last, &change),
-                None => false,
-            };
-            if !is_merged {
-                changes.push(change);
-            }
+    /// Append a change to the last entry, which must be an unsent list of changes.
+    fn append_to_last_entry(&mut self, change: Change, more: Payload) {
+        let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() else { return };
+        payload.add(more);
+        let is_merged = changes.last_mut().is_some_and(|last| merge_writes(last, &change));
+        if !is_merged {
+            changes.push(change);
         }
     }
 
@@ -239,7 +252,7 @@ impl Queue {
     }
 
     /// Take as many unsent entries as fit into one request.
-    pub fn take(&mut self) -> Batch {
+    pub fn take_batch(&mut self) -> Batch {
         let mut batch = Batch::default();
         while batch.entries.len() < BATCH_ENTRIES_MAX {
             let next = self.unsent.pop_front_if(|(_, payload)| batch.payload.has_room_for(payload));
@@ -268,7 +281,7 @@ impl Queue {
 
     /// Give up all entries. They count as confirmed, so that nobody waits for them any more. Returns what the unsent
     /// entries have touched.
-    pub fn clear(&mut self) -> Vec<Touch> {
+    pub fn discard_all(&mut self) -> Vec<Touch> {
         let touched = self.unsent.drain(..).flat_map(|(_, payload)| payload.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
         touched
@@ -311,7 +324,7 @@ mod tests {
             }
             let queued = queue.changes;
             while queue.has_unsent() {
-                let Batch { entries, payload } = queue.take();
+                let Batch { entries, payload } = queue.take_batch();
                 queue.confirm(entries[0].number, &payload, Duration::from_millis(ms_for_each));
             }
             queued

@@ -19,6 +19,7 @@ use super::holder::Holder;
 use crate::client::cache::CacheGuard;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
 use keelfs_protocol::{Failure, FileRange, READ_BYTES_MAX};
+use std::task::Poll;
 use std::time::Instant;
 
 /// Who answers a query.
@@ -32,6 +33,13 @@ enum Source {
     },
 }
 
+/// Which queued changes the cluster must have before it answers a query.
+enum NeededChanges {
+    None,
+    OfInode(Ino),
+    All,
+}
+
 impl WriteBehindClient {
     /// The answer of the shadow, or else that of the cache. `None`: the query would have to wait.
     pub fn answer_from_memory(
@@ -40,13 +48,17 @@ impl WriteBehindClient {
         from_cache: impl FnOnce() -> Option<Result<Answer, Refusal>>,
     ) -> Option<Result<Answer, Refusal>> {
         let mut holder = self.holder.lock();
-        if let Source::Shadow(answer) = source(&holder, query)? {
+        let Poll::Ready(source) = source(&holder, query) else { return None };
+        if let Source::Shadow(answer) = source {
             return Some(answer);
         }
         let answer = from_cache()?;
-        // `holder` has been locked since before the cache was asked, so the delegation cannot have changed.
-        let is_same_delegation = true;
-        note_answer(&mut holder, query, answer.as_ref(), is_same_delegation);
+        match &answer {
+            Ok(Answer::Attributes(found)) => holder.advance_seen_time(found),
+            // `holder` has been locked since before the cache was asked, so the delegation cannot have changed.
+            Err(Refusal::NoSuchName) => remember_missing_name(&mut holder, query),
+            _ => {}
+        }
         Some(answer)
     }
 
@@ -55,8 +67,9 @@ impl WriteBehindClient {
     /// borrowed, the guard has its attributes from the shadow. `None`: the kernel must not cache the attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         let holder = self.holder.lock();
-        let mut guard = self.shared.cache.get()?.hold();
-        if let Source::Shadow(answer) = source(&holder, &Query::Attributes { ino })? {
+        let mut guard = self.shared.cache.get()?.block_invalidations();
+        let Poll::Ready(source) = source(&holder, &Query::Attributes { ino }) else { return None };
+        if let Source::Shadow(answer) = source {
             let Ok(Answer::Attributes(attributes)) = answer else { return None };
             guard.borrowed = Some((attributes, holder.delegation.as_ref()?.usable_time()));
         }
@@ -93,16 +106,22 @@ impl WriteBehindClient {
             Source::Cluster { parent_delegation } => parent_delegation,
         };
 
-        let entry = entry_needed_by(&self.holder.lock(), query);
-        self.wait_confirmed(entry, deadline).await?;
+        match needed_changes(query) {
+            NeededChanges::None => {}
+            NeededChanges::OfInode(ino) => self.wait_for_changes_of(ino, deadline).await?,
+            NeededChanges::All => self.wait_all_confirmed(deadline).await?,
+        }
         let answer = cluster(query.clone()).await;
 
         let mut holder = self.holder.lock();
         let is_same_delegation = delegation_of_parent(&holder, query) == delegation_before;
         match &answer {
-            Ok(answer) => note_answer(&mut holder, query, Ok(answer), is_same_delegation),
-            Err(Failure::Refused(refusal)) => note_answer(&mut holder, query, Err(refusal), is_same_delegation),
-            Err(_) => {}
+            Ok(Answer::Attributes(found)) => holder.advance_seen_time(found),
+            // Unless the directory was borrowed during the whole lookup, another client may have created the name.
+            Err(Failure::Refused(Refusal::NoSuchName)) if is_same_delegation => {
+                remember_missing_name(&mut holder, query)
+            }
+            _ => {}
         }
         answer
     }
@@ -118,40 +137,39 @@ impl WriteBehindClient {
         // * A read that is too long for one response. All its parts must come from one version of the file, so it would
         //   begin again whenever the cluster applies a queued change of the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
-        // The entries of the queue are numbered from 1, and 0 means that there is none.
-        let has_queued_changes = queue.last_entry_changing(range.ino) > 0;
+        let has_queued_changes = queue.last_entry_changing(range.ino).is_some();
         has_usual_length && has_queued_changes && !queue.alters(range)
     }
 
     /// Wait until the cluster has the queued changes of this inode.
     pub async fn wait_for_changes_of(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
-        let entry = self.holder.lock().queue.last_entry_changing(ino);
+        let Some(entry) = self.holder.lock().queue.last_entry_changing(ino) else { return Ok(()) };
         self.wait_confirmed(entry, deadline).await
     }
 
-    /// Note that a program has got these attributes, so that its later changes get later times.
-    pub fn note_seen(&self, inode: &Attributes) {
-        self.holder.lock().note_seen(inode);
+    /// Give later changes later times than these attributes have, which a program has got.
+    pub fn advance_seen_time(&self, inode: &Attributes) {
+        self.holder.lock().advance_seen_time(inode);
     }
 
-    /// Note that a program has listed these entries. That helps to predict which inodes to borrow.
-    pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
+    /// Remember the entries that a program has listed. That helps to predict which inodes to borrow.
+    pub fn remember_listing(&self, directory: Ino, entries: &[DirectoryEntry]) {
         let now = Instant::now();
         let mut holder = self.holder.lock();
-        holder.policy.note_listed(directory, entries, now);
-        holder.walk.note_listed(directory, entries, now);
+        holder.policy.remember_page(directory, entries, now);
+        holder.walk.follow_listing(directory, entries, now);
     }
 }
 
-/// Who answers this query. `None`: the shadow has an answer, but its delegation is no longer usable. The query must
-/// wait until the inodes are returned, and then goes to the cluster.
-fn source(holder: &Holder, query: &Query) -> Option<Source> {
+/// Who answers this query. `Pending` if the shadow has an answer, but its delegation is no longer usable: the query
+/// goes to the cluster when the inodes are returned.
+fn source(holder: &Holder, query: &Query) -> Poll<Source> {
     if let Some(delegation) = &holder.delegation
         && let Some(answer) = delegation.shadow.answer(query)
     {
-        return if delegation.is_usable() { Some(Source::Shadow(answer)) } else { None };
+        return if delegation.is_usable() { Poll::Ready(Source::Shadow(answer)) } else { Poll::Pending };
     }
-    Some(Source::Cluster { parent_delegation: delegation_of_parent(holder, query) })
+    Poll::Ready(Source::Cluster { parent_delegation: delegation_of_parent(holder, query) })
 }
 
 /// For a lookup: the id of the usable delegation that holds its directory, if any.
@@ -160,47 +178,33 @@ fn delegation_of_parent(holder: &Holder, query: &Query) -> Option<LogIndex> {
     holder.usable_for(*parent)
 }
 
-/// For a query that the shadow cannot answer: the number of the last entry of the queue that the cluster must have
-/// before it answers. Entries are numbered from 1, so 0 means that the query waits for nothing.
-fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
+/// The changes that a query needs, if the shadow cannot answer it.
+fn needed_changes(query: &Query) -> NeededChanges {
     match query {
-        Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => {
-            holder.queue.last_entry_changing(*ino)
-        }
+        Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => NeededChanges::OfInode(*ino),
         // A lookup in a borrowed directory gets here only if the shadow does not know the name. No queued change has
         // created or removed such a name.
-        Query::Lookup { .. } => 0,
+        Query::Lookup { .. } => NeededChanges::None,
         // The shadow answers the queries of the next two arms for every borrowed inode. So the inode here is not
         // borrowed, and has no queued changes.
-        Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
+        Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => NeededChanges::None,
         Query::Attributes { .. }
         | Query::ReadLink { .. }
         | Query::ListXattrs { .. }
         | Query::Seek { .. }
         | Query::EmptyBlock { .. }
-        | Query::TestLock { .. } => 0,
+        | Query::TestLock { .. } => NeededChanges::None,
         // Any other answer may depend on any change. That includes a virtual extended attribute, which only the cluster
         // computes.
-        _ => holder.queue.last_change,
+        _ => NeededChanges::All,
     }
 }
 
-/// Remember two things from an answer of the cluster: the file times that the program has now seen, and that a name
-/// in a borrowed directory does not exist.
-///
-/// The name is certain not to exist only if the directory was borrowed during the whole lookup, because otherwise
-/// another client may have created the name meanwhile. `is_same_delegation` says that the directory's delegation has
-/// not changed since the lookup began. It is also true if the directory was not borrowed then, and still is not.
-fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_delegation: bool) {
-    match (query, answer) {
-        (_, Ok(Answer::Attributes(found))) => holder.note_seen(found),
-        (Query::Lookup { parent, name }, Err(Refusal::NoSuchName))
-            if is_same_delegation && holder.usable_for(*parent).is_some() =>
-        {
-            if let Some(delegation) = &mut holder.delegation {
-                delegation.shadow.note_free(*parent, name);
-            }
-        }
-        _ => {}
+/// If this query is a lookup in a borrowed directory, tell the shadow that the name does not exist.
+fn remember_missing_name(holder: &mut Holder, query: &Query) {
+    let Query::Lookup { parent, name } = query else { return };
+    let is_borrowed = holder.usable_for(*parent).is_some();
+    if is_borrowed && let Some(delegation) = &mut holder.delegation {
+        delegation.shadow.note_free(*parent, name);
     }
 }

@@ -76,9 +76,9 @@ pub struct Forecast {
 }
 
 impl Walk {
-    /// Note that a program has listed these entries of a directory. If the program has paused for `IDLE_TIME`, a new
+    /// Follow a program that has listed these entries of a directory. If the program has paused for `IDLE_TIME`, a new
     /// walk begins.
-    pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
+    pub fn follow_listing(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         if self.last_active.is_some_and(|last| now > last + IDLE_TIME) {
             self.levels.clear();
         }
@@ -111,8 +111,8 @@ impl Walk {
         self.levels.push(Level::new(directory));
     }
 
-    /// Note that a change has used this inode. That counts only for the first change of a listed file.
-    pub fn note_changed(&mut self, ino: Ino, now: Instant) {
+    /// Mark an inode that a change has used. That counts only for the first change of a listed file.
+    pub fn mark_changed(&mut self, ino: Ino, now: Instant) {
         if let Some(level) = self.levels.iter_mut().rfind(|level| level.unchanged.contains(&ino)) {
             level.unchanged.remove(&ino);
             level.own.changed += 1;

@@ -5,7 +5,7 @@
 //! asked. So the functions that take a node's `SocketAddr` ask only that node, once.
 
 use super::requests::without_unknown;
-use super::{Client, Retry, Route};
+use super::{Client, Retry, Route, SendTo};
 use crate::ask::{Within, typed};
 use bytes::Bytes;
 use keelfs_fs::{self as fs, Answer, LogIndex, Query};
@@ -147,7 +147,8 @@ impl Client {
         // The check takes long, so it is not repeated once it may have started. If its response is lost, `call` fails
         // with `Unknown`, which warns that something may have changed. A check changes nothing, so `without_unknown`
         // turns that failure into `NoMajority`.
-        let called = self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
+        let called =
+            self.call(SendTo::AnyNode, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
         Ok(without_unknown(called)?.response)
     }
 
@@ -177,6 +178,6 @@ impl Client {
     ) -> Result<Result<MemberChanged, String>, Failure> {
         let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
         // Unlike a command, this request has no sequence number by which the leader could recognize a repetition.
-        Ok(self.call(None, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
+        Ok(self.call(SendTo::AnyNode, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
     }
 }

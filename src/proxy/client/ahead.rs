@@ -60,7 +60,7 @@ impl SequentialReader {
     }
 
     /// Request the windows that are missing ahead of the reader. The reader gets no more bytes ahead than it has read
-    /// in sequence, so at most half of the work is in vain. For `fetch`, see [`ReadAhead::note_read`].
+    /// in sequence, so at most half of the work is in vain. For `fetch`, see [`ReadAhead::follow_read`].
     fn request_windows(
         &mut self,
         file_size: u64,
@@ -97,9 +97,9 @@ impl ReadAhead {
         needed.map(|window| window.fetch.clone()).collect()
     }
 
-    /// Note that this range was read, and read ahead if it continues a sequence. `fetch` starts to read a window into
-    /// the cache. It returns `None` if it sends no request, for example because the window is cached already.
-    pub(crate) fn note_read(
+    /// Follow a read of this range, and read ahead if it continues a sequence. `fetch` starts to read a window into the
+    /// cache. It returns `None` if it sends no request, for example because the window is cached already.
+    pub(crate) fn follow_read(
         &self,
         range: FileRange,
         file_size: u64,
@@ -158,7 +158,7 @@ mod tests {
             windows.borrow_mut().push(window.offset / MIB);
             None
         };
-        reads.for_each(|read| ahead.note_read(read, 40 * MIB + MIB / 2, fetch));
+        reads.for_each(|read| ahead.follow_read(read, 40 * MIB + MIB / 2, fetch));
         windows.into_inner()
     }
 

@@ -19,6 +19,32 @@ use std::time::{Duration, Instant};
 /// that has no events responds after half of this time.
 const POLL_TIME: Duration = Duration::from_secs(3);
 
+/// Why a node has sent no events.
+#[derive(Clone, Copy)]
+enum NoEvents {
+    /// The node runs an earlier release.
+    Unsupported,
+    /// The node has not answered.
+    Silent,
+    Gap(Gap),
+}
+
+impl NoEvents {
+    /// The reason to report for two nodes, if the second has the reason `next`.
+    fn combined_with(self, next: NoEvents) -> NoEvents {
+        match (self, next) {
+            // Report the history that reaches furthest back.
+            (NoEvents::Gap(Gap::Gone { oldest: known }), NoEvents::Gap(Gap::Gone { oldest })) if known <= oldest => {
+                self
+            }
+            (_, NoEvents::Gap(_)) => next,
+            // `Unsupported` claims that all nodes run earlier releases. The silent node may be the only upgraded one.
+            (NoEvents::Unsupported, NoEvents::Silent) => next,
+            _ => self,
+        }
+    }
+}
+
 impl Client {
     /// The events at or below a path that follow the entry `after`, without those of the session `except`. If nothing
     /// happens for a while, the list is empty. If `after` is `None`, this only returns the index of the newest entry.
@@ -38,22 +64,21 @@ impl Client {
             match answer {
                 // `ask` reports any timeout as `NoMajority`. The caller's deadline has not passed, so ask again.
                 Err(Failure::NoMajority) if Instant::now() < deadline => {}
-                Ok(Err(Gap::Gone { .. })) | Err(Failure::Refused(Refusal::Unsupported)) => {
-                    return self.events_of_any(request, answer).await;
+                Ok(Err(gap @ Gap::Gone { .. })) => return self.events_of_any(request, NoEvents::Gap(gap)).await,
+                Err(Failure::Refused(Refusal::Unsupported)) => {
+                    return self.events_of_any(request, NoEvents::Unsupported).await;
                 }
                 answer => return answer,
             }
         }
     }
 
-    /// Ask all nodes, because another node may have a longer history or a newer release than the node in use.
-    ///
-    /// `best` is returned if no node has the events. It begins as the result of the node in use, which is `Gap::Gone`
-    /// or the failure `Unsupported`. A gap from any node replaces a failure.
+    /// Ask all nodes, because another node may have a longer history or a newer release than the node in use, which has
+    /// sent no events for this `reason`.
     async fn events_of_any(
         &self,
         request: impl Fn(u32) -> AwaitEvents,
-        mut best: Result<Result<Events, Gap>, Failure>,
+        mut reason: NoEvents,
     ) -> Result<Result<Events, Gap>, Failure> {
         let nodes = self.inner.nodes.lock().all();
         let until = Instant::now() + POLL_TIME;
@@ -61,26 +86,17 @@ impl Client {
         let ask = |node| async move { self.try_at(&Route::Remote(node), request.clone(), &Bytes::new(), until).await };
         let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
         while let Some(answer) = answers.next().await {
-            match answer {
+            reason = reason.combined_with(match answer {
                 Ok((Ok(events), _)) => return Ok(Ok(events)),
-                Ok((Err(gap), _)) => {
-                    // The new gap replaces `best`, unless both are `Gone`, and the history of the node that has sent
-                    // `best` reaches at least as far back.
-                    let best_reaches_as_far = matches!(
-                        (gap, &best),
-                        (Gap::Gone { oldest }, Ok(Err(Gap::Gone { oldest: known }))) if *known <= oldest
-                    );
-                    if !best_reaches_as_far {
-                        best = Ok(Err(gap));
-                    }
-                }
-                Err(TryError::Unsupported) => {}
-                // No node has sent a gap so far. The result must not stay `Unsupported`, which claims that all nodes
-                // run earlier releases: this node has not answered, and may be the only upgraded one.
-                Err(_) if best.is_err() => best = Err(Failure::NoMajority),
-                Err(_) => {}
-            }
+                Ok((Err(gap), _)) => NoEvents::Gap(gap),
+                Err(TryError::Unsupported) => NoEvents::Unsupported,
+                Err(_) => NoEvents::Silent,
+            });
         }
-        best
+        match reason {
+            NoEvents::Gap(gap) => Ok(Err(gap)),
+            NoEvents::Unsupported => Err(Failure::Refused(Refusal::Unsupported)),
+            NoEvents::Silent => Err(Failure::NoMajority),
+        }
     }
 }

@@ -38,6 +38,12 @@ const TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a detour lasts.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
+/// Why the client stays at its node after a test.
+enum Stay {
+    NodeIsUpToDate,
+    NoSubstitute,
+}
+
 impl Client {
     /// Resolves when a read should no longer wait for `target`, because a test has found another node as the
     /// substitute.
@@ -55,13 +61,9 @@ impl Client {
                 // The test is a task of its own, so that later reads benefit from it even if this read ends first.
                 tokio::spawn(self.clone().leave_if_behind(target.clone()));
             }
-            // Wait for a substitute. The read keeps waiting if it already goes to the substitute, or if the value has
-            // changed to `None` because a detour was ended.
             let has_changed = timeout(TEST_INTERVAL, substitutes.changed()).await.is_ok();
-            if has_changed
-                && let Some(substitute) = *substitutes.borrow()
-                && !matches!(target, Route::Remote(asked) if *asked == substitute.address)
-            {
+            // The value may also have changed to `None`, because a detour was ended.
+            if has_changed && substitutes.borrow().is_some_and(|substitute| substitute.differs_from(target)) {
                 return;
             }
         }
@@ -88,21 +90,18 @@ impl Client {
     pub(super) async fn test_preferred_node(&self) {
         let Some(node) = self.inner.nodes.lock().preferred_due_for_test() else { return };
         let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
-        self.inner.nodes.lock().note_test_result(node, works);
+        self.inner.nodes.lock().return_if_working(node, works);
     }
 
     /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
     async fn leave_if_behind(self, node: Route) {
         let until = Instant::now() + TEST_TIME;
-        // Leaving has two conditions, and each future returns `Ok` if its condition holds. `try_join` ends at the first
-        // `Err`, so the other nodes are not asked at all if `node` passes within `SLOW_TIME`.
-        let node_fails = async {
-            let has_failed = !self.is_up_to_date(&node, until).await;
-            has_failed.then_some(()).ok_or(())
-        };
+        // `try_join` ends at the first `Err`, so no other node is asked if `node` passes within `SLOW_TIME`.
+        let node_fails =
+            async { if self.is_up_to_date(&node, until).await { Err(Stay::NodeIsUpToDate) } else { Ok(()) } };
         let other_passes = async {
             sleep(SLOW_TIME).await;
-            self.first_up_to_date(until).await.ok_or(())
+            self.first_up_to_date(until).await.ok_or(Stay::NoSubstitute)
         };
         let tested = futures_util::future::try_join(node_fails, other_passes).await;
 
@@ -148,5 +147,14 @@ impl Client {
             }
         };
         matches!(answer, Ok((Ok(_), _)))
+    }
+}
+
+impl Substitute {
+    fn differs_from(self, route: &Route) -> bool {
+        match route {
+            Route::Remote(address) => *address != self.address,
+            Route::Local(_) => true,
+        }
     }
 }

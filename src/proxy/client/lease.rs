@@ -13,8 +13,8 @@
 //! cached answers are not used again after the lease has ended.
 
 use super::Client;
-use super::cache::Cache;
-use keelfs_protocol::{NameSession, TryError};
+use super::cache::{Cache, LeaseStatus, RenewalKind};
+use keelfs_protocol::{Invalidation, NameSession, TryError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -33,6 +33,52 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a node of an earlier release has refused the request.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
+/// Why a lease has ended.
+enum LeaseEnd {
+    /// The node has not answered, or has given no lease.
+    NotRenewed,
+    /// The node has refused the request, as one of an earlier release does.
+    Unsupported,
+    /// An own command has got no reply.
+    Abandoned,
+    /// The client is idle, or has moved to another node.
+    NoLongerNeeded,
+}
+
+impl LeaseEnd {
+    fn pause_before_next_lease(self) -> Duration {
+        match self {
+            LeaseEnd::NotRenewed => RETRY_AFTER,
+            LeaseEnd::Unsupported => UNSUPPORTED_FOR,
+            LeaseEnd::Abandoned | LeaseEnd::NoLongerNeeded => Duration::ZERO,
+        }
+    }
+}
+
+/// When the cache was last used, and how many invalidations have arrived since.
+struct LastUse {
+    at: Instant,
+    invalidations_since: u32,
+}
+
+impl LastUse {
+    fn new(at: Instant) -> LastUse {
+        LastUse { at, invalidations_since: 0 }
+    }
+
+    fn count(&mut self, invalidation: &Invalidation) {
+        let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
+        if !only_extends_lease {
+            self.invalidations_since += 1;
+        }
+    }
+
+    fn is_too_long_ago(&self) -> bool {
+        let idle_time = if self.invalidations_since < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
+        self.at.elapsed() >= idle_time
+    }
+}
+
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
 /// is in this process, and so has no address at which to ask for a lease.
 pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
@@ -43,43 +89,32 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
         // The node knows a lease by a number that the client chooses. Each lease gets a new random number, because the
         // node may still have its record of the previous lease, and would take the same number as a renewal of that.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
-        let pause = hold(&client, &cache, node, number).await;
+        let end = renew_while_needed(&client, &cache, node, number).await;
 
-        cache.end();
-        // Give the lease back, so that changes need not wait for it to run out.
-        let _ = client.renew_lease(node, number, None).await;
+        cache.end_lease();
+        // Changes then need not wait for the lease to run out.
+        client.give_lease_back(node, number).await;
         drop(cache);
-        sleep(pause).await;
+        sleep(end.pause_before_next_lease()).await;
     }
 }
 
-/// Hold the lease with this number as long as it is used. Returns how long to wait before asking for the next lease.
-async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
-    // The next response is the first one of this lease.
-    let mut is_new = true;
-    // The cache has applied the invalidations up to this log index, which the next request confirms; 0: none yet.
+/// Get the lease with this number, and renew it as long as it is used.
+async fn renew_while_needed(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> LeaseEnd {
+    let mut kind = RenewalKind::First;
+    // The cache has applied the invalidations up to this log index, which the next request confirms.
     let mut dropped_through = 0;
-    let mut last_used = Instant::now();
-    let mut invalidations_since_use = 0;
-    // The last session for which `name_session` was called.
+    let mut last_use = LastUse::new(Instant::now());
     let mut named_session = None;
     loop {
         let sent = Instant::now();
-        let renewal = match client.renew_lease(node, number, Some(dropped_through)).await {
-            Ok(renewal) => renewal,
-            Err(TryError::Unsupported) => return UNSUPPORTED_FOR,
-            Err(_) => return RETRY_AFTER,
+        let renewal = match client.renew_lease(node, number, dropped_through).await {
+            Ok(renewal) if renewal.lease_us > 0 => renewal,
+            Err(TryError::Unsupported) => return LeaseEnd::Unsupported,
+            Ok(_) | Err(_) => return LeaseEnd::NotRenewed,
         };
-        let is_denied = renewal.lease_us == 0;
-        if is_denied {
-            return RETRY_AFTER;
-        }
-
-        // The cache rejects the renewal if it has ended the lease because an own command has got no reply. A new lease
-        // may follow at once.
-        let continues = cache.apply_renewal(node, &renewal, sent, is_new);
-        if !continues {
-            return Duration::ZERO;
+        if cache.apply_renewal(node, &renewal, sent, kind) == LeaseStatus::Abandoned {
+            return LeaseEnd::Abandoned;
         }
         // The kernel of a mount caches names too, and the mount cannot make the kernel drop a name. `delay` waits until
         // the invalidated names have expired there. Only then may the next request confirm the invalidation.
@@ -87,21 +122,15 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
             delay().await;
         }
         dropped_through = renewal.invalidation.through;
-        is_new = false;
+        kind = RenewalKind::Later;
 
-        // Give the lease back if the client is idle, or has moved to another node.
-        let was_used = cache.take_is_used();
-        // `None` invalidates everything. A renewal with an empty list only extends the lease.
-        let invalidates_something = renewal.invalidation.objects.is_none_or(|objects| !objects.is_empty());
-        if was_used {
-            last_used = sent;
-            invalidations_since_use = 0;
-        } else if invalidates_something {
-            invalidations_since_use += 1;
+        if cache.take_is_used() {
+            last_use = LastUse::new(sent);
+        } else {
+            last_use.count(&renewal.invalidation);
         }
-        let idle_time = if invalidations_since_use < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
-        if last_used.elapsed() >= idle_time || client.address() != Some(node) {
-            return Duration::ZERO;
+        if last_use.is_too_long_ago() || client.address() != Some(node) {
+            return LeaseEnd::NoLongerNeeded;
         }
 
         // Once for each session, tell the node which commands are this client's own.

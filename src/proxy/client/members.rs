@@ -3,7 +3,7 @@
 //! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks a node
 //! for the [`Roster`], the list of members, and adds their addresses to its [list of nodes](super::nodes).
 
-use super::{Client, Route};
+use super::{Client, Route, SendTo};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::LedgerPart;
@@ -85,8 +85,7 @@ impl Client {
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
         // The response to `GetRoster` has two parts: the `Roster`, which does not say who is a witness, and a body with
         // the ids of the witnesses, as 8 bytes each. `ask` would drop the body, so this uses `ask_of`.
-        let any_node = None;
-        let body = self.ask_of(any_node, |_| GetRoster {}, deadline).await?.body;
+        let body = self.ask_of(SendTo::AnyNode, |_| GetRoster {}, deadline).await?.body;
         let (ids, _) = body.as_chunks();
         Ok(ids.iter().copied().map(NodeId::from_le_bytes).collect())
     }

@@ -78,6 +78,13 @@ pub(super) enum Route {
     Remote(SocketAddr),
 }
 
+/// Which nodes the tries of a call may go to.
+#[derive(Clone, Copy)]
+pub(super) enum SendTo<'a> {
+    AnyNode,
+    Only(&'a Route),
+}
+
 /// How a call repeats its request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retry {
@@ -128,28 +135,23 @@ struct CallProgress {
 impl Client {
     /// Send a request until a node answers it, or the time is up.
     ///
-    /// `build_request` builds the request for each try, from the milliseconds that the node may take. If `only` is set,
-    /// all tries go to that node.
+    /// `build_request` builds the request for each try, from the milliseconds that the node may take.
     async fn call<C: Call>(
         &self,
-        only: Option<&Route>,
+        send_to: SendTo<'_>,
         retry: Retry,
         build_request: impl Fn(u32) -> C,
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
         // Giving up a try at a silent node helps only if the request may then be repeated at another node.
-        let may_repeat_elsewhere = only.is_none() && retry != Retry::OnlyIfNotExecuted;
+        let may_repeat_elsewhere = matches!(send_to, SendTo::AnyNode) && retry != Retry::OnlyIfNotExecuted;
         let is_read = retry == Retry::AlsoIfLagging;
         let is_large_command = C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk;
         let mut progress = CallProgress::default();
 
         while Instant::now() < deadline {
-            // Choose the node: the required one, the one that the last try has named, a substitute for a lagging node
-            // of this process (the detour), or else the node in use.
-            let detour = if is_read { self.detour() } else { None };
-            let redirect = progress.redirect.take();
-            let target = only.cloned().or(redirect).or(detour).or_else(|| self.target()).ok_or(Failure::NoMajority)?;
+            let target = self.choose_node(send_to, retry, &mut progress).ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
             let until = retry.end_of_try(&target, begun, deadline);
 
@@ -198,6 +200,16 @@ impl Client {
             sleep_until(deadline.min(Instant::now() + pause(progress.failed_tries)).into()).await;
         }
         Err(if progress.uncertain { Failure::Unknown } else { Failure::NoMajority })
+    }
+
+    /// The node for the next try: the required one, the one that the last try has named, a substitute for a lagging
+    /// node of this process (the detour), or else the node in use.
+    fn choose_node(&self, send_to: SendTo, retry: Retry, progress: &mut CallProgress) -> Option<Route> {
+        if let SendTo::Only(required) = send_to {
+            return Some(required.clone());
+        }
+        let detour = if retry == Retry::AlsoIfLagging { self.detour() } else { None };
+        progress.redirect.take().or(detour).or_else(|| self.target())
     }
 
     /// Prepare the next try of a call after this error. `Err`: no further try can help, and the call ends with this

@@ -82,7 +82,7 @@ impl Nodes {
     }
 
     /// Record the result of a test of the preferred node. If that node `works`, it is used again.
-    pub(super) fn note_test_result(&mut self, node: SocketAddr, works: bool) {
+    pub(super) fn return_if_working(&mut self, node: SocketAddr, works: bool) {
         // During the test, the list or the node in use may have changed. The result then no longer applies.
         let still_applies = self.preferred_due_for_test() == Some(node);
         if works && still_applies {
@@ -164,10 +164,10 @@ mod tests {
         assert_eq!(nodes.preferred_due_for_test(), None, "it has just failed");
         nodes.let_time_pass();
         assert_eq!(nodes.preferred_due_for_test(), Some(at(1)));
-        nodes.note_test_result(at(1), false);
+        nodes.return_if_working(at(1), false);
         assert_eq!((nodes.current(), nodes.preferred_due_for_test()), (Some(at(3)), None));
         nodes.let_time_pass();
-        nodes.note_test_result(at(1), true);
+        nodes.return_if_working(at(1), true);
         assert_eq!(nodes.current(), Some(at(1)));
         nodes.leave(at(1));
         assert_eq!(nodes.current(), Some(at(3)), "back to the one that worked");

@@ -61,7 +61,7 @@ impl Client {
 
         // If this read continues a sequence, fetch the next windows of the file in the background.
         if let Ok((head, _)) = &result {
-            cache.ahead.note_read(range, head.size, |window| self.fetch_window(cache, window, needs));
+            cache.ahead.follow_read(range, head.size, |window| self.fetch_window(cache, window, needs));
         }
         Some(result)
     }
@@ -85,7 +85,7 @@ impl Client {
             Err(refusal) => return Some(Err(refusal)),
         };
         if let Some(dependencies) = dependencies {
-            cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
+            cache.store_bytes(fill, fetched, head, &bytes, &dependencies);
         }
         let part = part_of(&bytes, fetched, range);
         // The part may be incomplete, because one response has a limited size.
@@ -105,7 +105,7 @@ impl Client {
         let (answer, bytes) = self.ask_at(fill.node, request, deadline).await?;
         // A node that has just restarted may have a state from before the baseline.
         let head = answer.ok().filter(|head| head.version >= version)?;
-        cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
+        cache.store_bytes(fill, fetched, head, &bytes, &dependencies);
         let part = part_of(&bytes, fetched, range);
         // Accept only the full length. A shorter part would tell the caller that the file ends there, but the write in
         // flight may have extended the file.
@@ -124,7 +124,7 @@ impl Client {
         let task = tokio::spawn(async move {
             let fetched = client.read_ahead(fill.node, window).await;
             if let Some((LeasedHead { head, dependencies: Some(dependencies) }, bytes)) = fetched {
-                cache.keep_bytes(fill, window, head, &bytes, &dependencies);
+                cache.store_bytes(fill, window, head, &bytes, &dependencies);
             }
         });
         Some(task.map(drop).boxed())

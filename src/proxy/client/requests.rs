@@ -5,11 +5,10 @@
 //! one node, or because their caller can do without the response.
 //!
 //! Each try tells the node how many milliseconds the client will wait, `wait_ms`. So a call takes a function that
-//! builds the request from that number. The first argument of `Client::call` can name the only node that may be tried;
-//! `None` allows any node.
+//! builds the request from that number.
 
 use super::parts::Client;
-use super::{Answered, Retry, Route};
+use super::{Answered, Retry, Route, SendTo};
 use bytes::Bytes;
 use keelfs_base::timing::LEASED_REQUEST_TIME;
 use keelfs_fs::{self as fs, Answer, Query, Refusal};
@@ -36,7 +35,7 @@ impl Client {
             (submit, heard)
         };
         let Answered { response, uncertain, .. } =
-            self.call(None, Retry::Normal, build_request, body, deadline).await?;
+            self.call(SendTo::AnyNode, Retry::Normal, build_request, body, deadline).await?;
         // `uncertain`: an earlier try may have been executed, so a refusal does not prove that nothing was changed.
         // Both this client and the node can report such a try.
         Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
@@ -50,7 +49,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<fs::DelegationStatus, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
-        let answered = self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?;
+        let answered = self.call(SendTo::AnyNode, Retry::WithoutTryLimit, request, body, deadline).await?;
         Ok(*answered.response?)
     }
 
@@ -96,18 +95,18 @@ impl Client {
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<C::Response, Failure> {
-        Ok(self.ask_of(None, request, deadline).await?.response)
+        Ok(self.ask_of(SendTo::AnyNode, request, deadline).await?.response)
     }
 
-    /// As [`Client::ask`], but also returns the body of the response, and the node that has responded. If `only` is
-    /// set, all tries go to that node.
+    /// As [`Client::ask`], with a choice of the node. Also returns the body of the response, and the node that has
+    /// responded.
     pub(crate) async fn ask_of<C: Call>(
         &self,
-        only: Option<&Route>,
+        send_to: SendTo<'_>,
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
+        without_unknown(self.call(send_to, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
     /// As [`Client::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
@@ -117,7 +116,7 @@ impl Client {
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        without_unknown(self.call(None, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
+        without_unknown(self.call(SendTo::AnyNode, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
     }
 
     // --- single tries
@@ -144,17 +143,20 @@ impl Client {
     }
 
     /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
-    /// which the cache has applied the invalidations. If `dropped` is `None`, the lease is given back instead.
-    pub(crate) async fn renew_lease(
-        &self,
-        node: SocketAddr,
-        lease: u64,
-        dropped: Option<u64>,
-    ) -> Result<Renewal, TryError> {
+    /// which the cache has applied the invalidations.
+    pub(crate) async fn renew_lease(&self, node: SocketAddr, lease: u64, dropped: u64) -> Result<Renewal, TryError> {
+        // The protocol calls the number of a lease `client`.
+        self.ask_about_lease(node, RenewLease { client: lease, dropped: Some(dropped) }).await
+    }
+
+    /// Give back the lease with the number `lease`. If that fails, the lease runs out by itself.
+    pub(crate) async fn give_lease_back(&self, node: SocketAddr, lease: u64) {
+        let _ = self.ask_about_lease(node, RenewLease { client: lease, dropped: None }).await;
+    }
+
+    async fn ask_about_lease(&self, node: SocketAddr, request: RenewLease) -> Result<Renewal, TryError> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
         let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        // The protocol calls the number of a lease `client`.
-        let request = RenewLease { client: lease, dropped };
         let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
         Ok(renewal)
     }

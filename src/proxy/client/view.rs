@@ -3,7 +3,7 @@
 //! One node keeps that state for the client ([`keelfs_protocol::KeepView`]), so only this node can answer. It
 //! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
 
-use super::{Answered, Client, Route};
+use super::{Answered, Client, Route, SendTo};
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
 use keelfs_protocol::{EndView, Failure, FileRange, QueryView, ReadView};
@@ -29,7 +29,7 @@ impl View {
 
     pub async fn query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         let request = |_| QueryView { at: self.at, query: query.clone() };
-        Ok(self.client.ask_of(Some(&self.node), request, deadline).await?.response?)
+        Ok(self.client.ask_of(SendTo::Only(&self.node), request, deadline).await?.response?)
     }
 
     /// Up to `length` bytes of a file from `offset`. The result is shorter only at the end of the file.
@@ -39,7 +39,8 @@ impl View {
         loop {
             let rest = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
             let request = |wait_ms| ReadView { at: self.at, range: rest, wait_ms };
-            let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), request, deadline).await?;
+            let Answered { response, body, .. } =
+                self.client.ask_of(SendTo::Only(&self.node), request, deadline).await?;
 
             // `head` has the size of the file, and so tells how many bytes of `rest` exist. These bytes were
             // `missing` before this response, and `body` must bring some or all of them.
@@ -73,6 +74,6 @@ impl View {
     /// Tell the node that the view is no longer needed.
     pub async fn end(&self) {
         let end = |_| EndView { at: self.at };
-        let _ = self.client.ask_of(Some(&self.node), end, Instant::now() + END_TIME).await;
+        let _ = self.client.ask_of(SendTo::Only(&self.node), end, Instant::now() + END_TIME).await;
     }
 }

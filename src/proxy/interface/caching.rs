@@ -61,7 +61,7 @@ impl Proxy {
     /// A front end holds the guard while it passes an answer on to the kernel. Otherwise `on_drop` could run just
     /// before the kernel gets the answer, and the kernel would keep an outdated answer.
     pub fn hold_cache(&self) -> Option<CacheGuard<'_>> {
-        Some(self.shared.cache.get()?.hold())
+        Some(self.shared.cache.get()?.block_invalidations())
     }
 
     /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. With write-behind, the inode may be delegated

@@ -5,7 +5,7 @@
 //! inodes completes in memory, and is *queued* to be sent later. So each command is first offered to write-behind, and
 //! is synchronous only if write-behind does not take it.
 
-use crate::behind::CommandCall;
+use crate::behind::{CommandCall, Queueing};
 use crate::{Programs, Proxy, WriteBehind, WriteBehindStatus};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -62,19 +62,17 @@ impl Proxy {
             let look_up = |query| self.query(query, deadline);
             let prefetch = |query| self.prefetch(query, deadline);
             let call = CommandCall { within, credentials, command: &command, body: &body };
-            let queued = behind.queue(call, look_up, prefetch, deadline).await?;
-            if let Some(reply) = queued {
+            if let Queueing::Queued(reply) = behind.queue(call, look_up, prefetch, deadline).await? {
                 return Ok(reply);
             }
 
-            // The command is synchronous, and write-behind must learn two things about it. The first is how long the
-            // program waits here: only a busy client borrows inodes, and this wait must not count as idle time. The
-            // second is the file times in the reply, because later queued changes must get later times.
             let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
-            behind.note_waited(sent);
+            // Only a busy client borrows inodes, and the wait for the cluster must not count as idle time.
+            behind.exclude_wait(sent);
+            // Later queued changes must get later file times than the program sees in this reply.
             if let Reply::Attributes(changed) = &reply {
-                behind.note_seen(changed);
+                behind.advance_seen_time(changed);
             }
             Ok(reply)
         })
@@ -140,7 +138,7 @@ impl Proxy {
     /// Tell write-behind that a program has listed these entries, and so may change all of them next.
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
         if let Some(behind) = self.behind.get() {
-            behind.note_listed(directory, entries);
+            behind.remember_listing(directory, entries);
         }
     }
 

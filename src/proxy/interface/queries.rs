@@ -63,7 +63,7 @@ impl Proxy {
         let fill = cache.begin_fill()?;
         let request = |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) };
         let (leased, _) = self.shared.client.ask_at(fill.node, request, deadline).await?;
-        cache.keep(fill, query, &leased);
+        cache.store_answer(fill, query, &leased);
         Some(leased.answer)
     }
 

@@ -106,10 +106,10 @@ impl CurrentSession {
         let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
         session.is_registered.store(has_succeeded, Relaxed);
 
-        // Dropping `sequence` without `settle` would record that this command may still arrive. Lock commands then wait
-        // until the cluster would refuse the command, because a late unlock could release a newer lock. A late
-        // registration does no such harm, so settle even if the outcome is unknown.
-        sequence.settle();
+        // Dropping `sequence` instead would record that this command may still arrive. Lock commands then wait until
+        // the cluster would refuse the command, because a late unlock could release a newer lock. A late registration
+        // does no such harm, so complete the number even if the outcome is unknown.
+        sequence.complete();
     }
 
     pub(crate) fn state(&self) -> SessionState {
@@ -126,7 +126,7 @@ impl CurrentSession {
     }
 
     /// Record that this session has ended, unless that is known already. `open_inodes` is for the error message.
-    pub(crate) fn note_ended(&self, session: &Session, open_inodes: usize) {
+    pub(crate) fn mark_ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
         if matches!(&*state, SessionState::Live(live) if live.id == session.id) {
             *state = SessionState::Ended;

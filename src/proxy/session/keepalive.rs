@@ -6,10 +6,11 @@
 //! with that inode. When all sessions have done so, the cluster frees the file.
 //!
 //! The node sends the orphans in pages, ordered by inode number. A *pass* goes through all pages, with one round of the
-//! loop in [`keep`] for each page.
+//! loop in [`run`] for each page.
 
 use super::current::SessionState;
 use super::shared::ProxyParts;
+use crate::client::SendTo;
 use bytes::Bytes;
 use keelfs_base::timing::{IDLE_RENEWAL_INTERVAL, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
@@ -25,14 +26,21 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// How long the request for orphans may take. The renewal waits for that request.
 const ORPHANS_TIME: Duration = Duration::from_secs(2);
 
-/// Keep the session of this proxy until the proxy is closed or dropped.
-pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
+/// A page of the node's list of orphans. Orphans in use stay in that list, so requests that always began at the start
+/// might never reach the later orphans.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Page {
+    /// The page that begins a new pass.
+    First,
+    After(Ino),
+}
+
+/// Keep the session of this proxy alive until the proxy is closed or dropped.
+pub(crate) async fn run(proxy: Weak<ProxyParts>) {
     let mut last_renewal = Instant::now();
-    // The next page begins after this orphan. `Ino(0)` means that the next round begins a new pass. Orphans in use stay
-    // in the node's list, so a request that always began at the start might never reach the later orphans.
-    let mut after = Ino(0);
+    let mut next_page = Page::First;
     loop {
-        if after == Ino(0) {
+        if next_page == Page::First {
             sleep(TICK).await;
         }
         let Some(shared) = proxy.upgrade() else { return };
@@ -51,7 +59,7 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
         // With a session, a renewal is sent only if there are orphans to report, or if it is time.
         let mut unused = Vec::new();
         if let Some(session) = session {
-            unused = shared.unused_orphans(session, &mut after, Instant::now() + ORPHANS_TIME).await;
+            (unused, next_page) = shared.unused_orphans(session, next_page, Instant::now() + ORPHANS_TIME).await;
             if unused.is_empty() && !shared.is_renewal_due(session, last_renewal.elapsed()).await {
                 continue;
             }
@@ -73,10 +81,10 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
             Err(_) if matches!(shared.current.state(), SessionState::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
-                // The mount must not count as idle, because an idle mount would put off the next try. The next round
-                // begins a new pass, and so first sleeps for a `TICK`.
+                // The mount must not count as idle, because an idle mount would put off the next try.
                 shared.is_active.store(true, Relaxed);
-                after = Ino(0);
+                // A new pass begins with a sleep.
+                next_page = Page::First;
             }
         }
     }
@@ -94,37 +102,34 @@ impl ProxyParts {
             return false;
         }
         let is_idle_mount = self.current.mount.get().is_some() && !self.is_active.load(Relaxed);
-        if !is_idle_mount || since_last >= IDLE_RENEWAL_INTERVAL {
-            return true;
-        }
-        !self.client.may_idle(session).await
+        let wants_to_skip = is_idle_mount && since_last < IDLE_RENEWAL_INTERVAL;
+        if wants_to_skip { !self.client.may_idle(session).await } else { true }
     }
 
-    /// Get the next orphans above `after` from the node, and return those that are not in use here. `after` moves to
-    /// the last orphan of the response, or back to 0 at the end of the list.
-    async fn unused_orphans(&self, session: SessionId, after: &mut Ino, deadline: Instant) -> Vec<Ino> {
-        let answered = self.client.ask_of(None, |_| GetOrphans { session, after: *after }, deadline).await;
+    /// Get a page of orphans from the node. Returns those that are not in use here, and the page to get next.
+    async fn unused_orphans(&self, session: SessionId, page: Page, deadline: Instant) -> (Vec<Ino>, Page) {
+        let after = match page {
+            Page::First => Ino(0),
+            Page::After(orphan) => orphan,
+        };
+        let answered = self.client.ask_of(SendTo::AnyNode, |_| GetOrphans { session, after }, deadline).await;
         // A failure counts as the end of the list, so the next tick asks again.
         let (orphans, body) = answered.map(|answered| (answered.response, answered.body)).unwrap_or_default();
 
         // A node that is collecting the open files of its mounts says so by a body in this response. One report in
         // each pass is enough.
         let wants_open_files = !body.is_empty();
-        let is_first_page = *after == Ino(0);
-        if wants_open_files && is_first_page {
+        if wants_open_files && page == Page::First {
             self.report_open_files(session, deadline).await;
         }
 
-        *after = orphans.last().copied().unwrap_or(Ino(0));
-        if orphans.is_empty() {
-            return orphans;
-        }
+        let Some(&last) = orphans.last() else { return (Vec::new(), Page::First) };
         // `prepare_report` makes the unused orphans impossible to open here, and records the orphans in use. A mount
         // may be using an orphan only because its kernel still caches the inode, and can end such a use. So wake
         // `Proxy::nameless`, from which the mount learns the recorded orphans.
         let unused = self.opens.lock().prepare_report(orphans);
         self.orphans_asked.notify_waiters();
-        unused
+        (unused, Page::After(last))
     }
 
     async fn report_open_files(&self, session: SessionId, deadline: Instant) {

@@ -3,7 +3,7 @@
 //! A client may send a command several times. The cluster recognizes a repetition by the session and the sequence
 //! number, and answers it with the stored reply. A number is *outstanding* until one of two things happens:
 //!
-//! * It is *settled*: the client knows that the command was executed, or certainly will not be.
+//! * It is *completed*: the client knows that the command was executed, or certainly will not be.
 //! * It is *given up*: the caller stops waiting while the outcome is unknown.
 //!
 //! Each request also carries the lowest outstanding number, `first_outstanding`. The cluster deletes the replies below
@@ -42,6 +42,13 @@ use tokio::time::timeout_at;
 /// which it keeps `SESSION_OUTSTANDING_MAX` replies. With half of that, a client stays well below the limit.
 const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
 
+/// How a sequence number stops being outstanding.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Completed,
+    GivenUp,
+}
+
 /// The sequence numbers of one session.
 #[derive(Debug)]
 struct SequenceWindow {
@@ -72,10 +79,10 @@ impl SequenceWindow {
         Some(sequence)
     }
 
-    /// Remove a number from the outstanding ones. Unless it is `settled`, it counts as given up.
-    fn finish(&mut self, sequence: u64, settled: bool) {
+    /// Remove a number from the outstanding ones.
+    fn finish(&mut self, sequence: u64, ending: Ending) {
         self.outstanding.remove(&sequence);
-        if !settled {
+        if ending == Ending::GivenUp {
             self.given_up = self.given_up.max(sequence);
         }
     }
@@ -131,7 +138,8 @@ impl Session {
         let mut window = self.window.lock();
         let sequence = window.begin()?;
         let first_outstanding = Sequence(window.first_outstanding());
-        Some(SequenceGuard { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
+        let sequence = Sequence(sequence);
+        Some(SequenceGuard { session: self.clone(), sequence, first_outstanding, on_drop: Ending::GivenUp })
     }
 
     /// Wait until `first_outstanding` is above all numbers that were given up so far. The next request then makes the
@@ -148,19 +156,19 @@ impl Session {
     }
 }
 
-/// An outstanding sequence number. Dropping the guard gives the number up, unless [`SequenceGuard::settle`] was called.
+/// An outstanding sequence number. Dropping the guard without [`SequenceGuard::complete`] gives the number up.
 pub(super) struct SequenceGuard {
     session: Arc<Session>,
     sequence: Sequence,
     /// The lowest outstanding number at the time when `sequence` was taken.
     first_outstanding: Sequence,
-    settled: bool,
+    on_drop: Ending,
 }
 
 impl SequenceGuard {
     /// Release the number of a command that was executed, or certainly will not be.
-    pub(super) fn settle(mut self) {
-        self.settled = true;
+    pub(super) fn complete(mut self) {
+        self.on_drop = Ending::Completed;
     }
 
     /// The request for a command with this sequence number.
@@ -178,7 +186,7 @@ impl SequenceGuard {
 
 impl Drop for SequenceGuard {
     fn drop(&mut self) {
-        self.session.window.lock().finish(self.sequence.0, self.settled);
+        self.session.window.lock().finish(self.sequence.0, self.on_drop);
         self.session.window_moved.notify_waiters();
     }
 }
@@ -207,7 +215,7 @@ mod tests {
                     },
                     Some(index) if !out.is_empty() => {
                         let sequence = out.swap_remove(index.index(out.len()));
-                        window.finish(sequence, true);
+                        window.finish(sequence, Ending::Completed);
                     }
                     Some(_) => {}
                 }
@@ -253,7 +261,7 @@ mod tests {
         for _ in 0..4 {
             guards.push(session.begin(later()).await.unwrap());
         }
-        guards.remove(2).settle();
+        guards.remove(2).complete();
         assert!(session.wait_past_given_up(Instant::now()).await.is_some(), "nothing was given up");
         drop(guards.remove(1));
         assert!(session.wait_past_given_up(Instant::now()).await.is_none(), "a lower number is in use");
@@ -262,7 +270,7 @@ mod tests {
             async move { session.wait_past_given_up(later()).await }
         });
         tokio::task::yield_now().await;
-        guards.remove(0).settle();
+        guards.remove(0).complete();
         assert!(waiting.await.unwrap().is_some(), "the number above does not matter");
     }
 }

@@ -8,10 +8,9 @@
 //! Invariants:
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
-//! * A command is *settled* only if it was executed, or certainly will not be. Any other command may still be executed
-//!   late. The cache and the session each guard against that, so a command is settled with each of them separately. If
-//!   it is not settled with the cache, the lease ends. If its sequence number is not settled, that number is *given
-//!   up*, and later lock commands wait until the cluster would refuse it.
+//! * A command is *completed* only if it was executed, or certainly will not be. Any other command may still be
+//!   executed late. The cache and the session each guard against that: the cache ends its lease, and the session *gives
+//!   up* the sequence number, so that later lock commands wait until the cluster would refuse it.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -38,6 +37,13 @@ const COMMAND_BYTES: usize = 1024;
 
 // Several commands with the largest body must fit in flight together.
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
+
+/// What has become of a command in one session.
+enum InSession {
+    Executed(Reply),
+    /// The session had ended, and has not executed the command. So it may be submitted again in a new session.
+    SessionEnded,
+}
 
 /// What the clones of a proxy and its background tasks share.
 pub(crate) struct ProxyParts {
@@ -93,18 +99,20 @@ impl ProxyParts {
             let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
             let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::Backlog) };
 
-            // If the session turns out to have ended, submit the command once more, in a new session. If that one has
-            // ended too, fail with `NoMajority`, which tells the caller that nothing was changed.
             let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
+            if let InSession::Executed(reply) = in_session().await? {
+                return Ok(reply);
+            }
+            // Try once more, in a new session.
             match in_session().await? {
-                Some(reply) => Ok(reply),
-                None => in_session().await?.ok_or(Failure::NoMajority),
+                InSession::Executed(reply) => Ok(reply),
+                // `NoMajority` tells the caller that nothing was changed.
+                InSession::SessionEnded => Err(Failure::NoMajority),
             }
         })
     }
 
-    /// Submit a command in the current session. `None`: the session had ended, so the command was not executed and can
-    /// be submitted again in a new session.
+    /// Submit a command in the current session.
     async fn submit_in_session(
         &self,
         within: Option<SessionId>,
@@ -112,7 +120,7 @@ impl ProxyParts {
         command: &Command,
         body: &Bytes,
         deadline: Instant,
-    ) -> Result<Option<Reply>, Failure> {
+    ) -> Result<InSession, Failure> {
         let session = self.current.session(deadline).await?;
         if within.is_some_and(|only| only != session.id) {
             return Err(Refusal::SessionEnded.into());
@@ -136,39 +144,34 @@ impl ProxyParts {
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
-        // The node sends no invalidations for this client's own commands. The cache itself treats what the command
-        // touches as outdated, but only while `own_change` exists. A try that is executed after that would outdate
-        // cached answers unnoticed. So unless every try is over, `own_change` is dropped unsettled, which ends the
-        // lease, and with it the use of all cached answers.
-        let is_every_try_over =
-            matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed));
         match own_change {
-            Some(change) if is_every_try_over => change.settle(),
-            unsettled => drop(unsettled),
+            Some(change) if is_every_try_over(&executed) => change.complete(),
+            // This ends the lease. The node sends no invalidations for this client's own commands, so a try that is
+            // executed later would outdate cached answers unnoticed.
+            may_still_be_executed => drop(may_still_be_executed),
         }
 
         let result = self.interpret(&session, command, executed);
         if matches!(result, Err(Failure::Refused(Refusal::NoSpace))) {
             self.has_met_full_disks.store(true, Relaxed);
         }
-        // The test for the sequence number is less strict than that for the cache: a result of the last try counts even
-        // if an earlier try got no response. The cluster stores the reply for each number, and answers a late try with
-        // that reply instead of executing it. `interpret` has turned the refusals that it distrusts into `Unknown`.
-        let is_outcome_known = !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)));
-        if is_outcome_known {
-            sequence.settle();
+        if is_outcome_known(&result) {
+            sequence.complete();
         }
 
-        // For `peeks_own_changes`, wait until the node in use has applied the command. No read shows a `KeepAlive` or a
-        // `Closed`, so these commands need not wait.
-        let is_visible = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
-        let has_outcome = matches!(result, Ok(_) | Err(Failure::Refused(_)));
-        if is_visible && has_outcome && self.peeks_own_changes.load(Relaxed) {
+        if self.must_wait_until_applied(command, &result) {
             // A node answers a linearizable query only after it has applied the command, so any such query will do. A
             // failure of the query does not change the command's result.
             let _ = Box::pin(self.client.query(&Query::Usage, Freshness::Linearizable, deadline)).await;
         }
         result
+    }
+
+    /// Whether `peeks_own_changes` demands that the node in use applies this command before the command returns.
+    fn must_wait_until_applied(&self, command: &Command, result: &Result<InSession, Failure>) -> bool {
+        let is_visible_to_reads = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
+        let has_outcome = matches!(result, Ok(_) | Err(Failure::Refused(_)));
+        is_visible_to_reads && has_outcome && self.peeks_own_changes.load(Relaxed)
     }
 
     /// Turn the outcome of the last try into the result of [`Self::submit_in_session`]. If the session has ended, this
@@ -181,18 +184,18 @@ impl ProxyParts {
         session: &Session,
         command: &Command,
         executed: Result<Executed, Failure>,
-    ) -> Result<Option<Reply>, Failure> {
+    ) -> Result<InSession, Failure> {
         let Executed { outcome, uncertain } = executed?;
         match outcome {
             // The cluster no longer knows the replies of the session.
             Err(Refusal::SessionEnded) => {
-                self.current.note_ended(session, self.opens.lock().len());
-                if uncertain { Err(Failure::Unknown) } else { Ok(None) }
+                self.current.mark_ended(session, self.opens.lock().len());
+                if uncertain { Err(Failure::Unknown) } else { Ok(InSession::SessionEnded) }
             }
             // The session has ended, but the cluster still knows its replies, and has found that no try was executed.
             Err(Refusal::SessionEndedBefore) => {
-                self.current.note_ended(session, self.opens.lock().len());
-                Ok(None)
+                self.current.mark_ended(session, self.opens.lock().len());
+                Ok(InSession::SessionEnded)
             }
             // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
@@ -205,9 +208,20 @@ impl ProxyParts {
             // The cluster has deleted the reply for this sequence number, and cannot tell whether a try was executed.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),
             Err(refusal) => Err(Failure::Refused(refusal)),
-            Ok(reply) => Ok(Some(reply)),
+            Ok(reply) => Ok(InSession::Executed(reply)),
         }
     }
+}
+
+/// Whether no try of a command can still be on its way.
+fn is_every_try_over(executed: &Result<Executed, Failure>) -> bool {
+    matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed))
+}
+
+/// Whether a result of [`ProxyParts::interpret`] is final. Unlike [`is_every_try_over`], this may hold although an
+/// earlier try got no response: the cluster answers a late try with the stored reply, instead of executing it.
+fn is_outcome_known(result: &Result<InSession, Failure>) -> bool {
+    !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)))
 }
 
 /// Whether this is a lock command, whose order with the program's other lock commands matters.

@@ -24,78 +24,68 @@ mod planning;
 mod queueing;
 mod steps;
 
-pub(crate) use steps::CommandCall;
+pub(crate) use steps::{CommandCall, Queueing};
 
 use super::calls::{PendingAnswer, WriteBehindClient};
 use super::holder::Holder;
+use super::loss::FenceCheck;
 use super::policy::Reason;
 use crate::session::shared::is_about_locks;
-use keelfs_fs::{Command, Query, Refusal, Reply};
+use keelfs_fs::{Command, Query, Refusal};
 use keelfs_protocol::{Failure, check_body};
 use look_ahead::PendingPrefetch;
+use std::task::Poll;
 use std::time::Instant;
-use steps::{NextStep, Preparation};
+use steps::{LookupResult, NextStep, Preparation};
 
 impl WriteBehindClient {
-    /// Execute a command on the shadow and queue it, if possible. `None`: the caller must send the command itself, and
-    /// all earlier changes are durable.
-    ///
-    /// `look_up` and `prefetch` run the queries that prepare a grant.
+    /// Execute a command on the shadow and queue it, if possible. `look_up` and `prefetch` run the queries that prepare
+    /// a grant.
     pub async fn queue<'a>(
         &self,
         call: CommandCall<'_>,
         look_up: impl Fn(Query) -> PendingAnswer<'a>,
         prefetch: impl Fn(Query) -> PendingPrefetch<'a>,
         deadline: Instant,
-    ) -> Result<Option<Reply>, Failure> {
+    ) -> Result<Queueing, Failure> {
         let command = call.command;
         check_body(command, call.body)?;
+        // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes. Only
+        // `queue_close` puts it into the queue.
         if matches!(command, Command::Closed { .. }) {
-            // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes.
-            // `queue_close` ensures that by queueing the command behind them. A `Closed` that comes here instead is
-            // synchronous, and waits until they are confirmed.
             self.wait_all_confirmed(deadline).await?;
-            return Ok(None);
+            return Ok(Queueing::Synchronous);
         }
-        // Lock commands must take effect in order. But a caller may *give up* a command, by no longer waiting for it:
-        //
-        // 1. An unlock with the sequence number 12 times out, but is still on its way.
-        // 2. This command takes the lock again.
-        // 3. The unlock arrives, and releases the new lock.
-        //
-        // Each request names the session's lowest number that still awaits a reply, and the cluster refuses commands
-        // below that number. So wait until that number is above all commands that were given up.
-        if is_about_locks(command) {
+
+        let mut fence_check = if is_about_locks(command) {
+            // An unlock that has timed out may still be on its way, and could release the lock that this command takes.
+            // So wait until the cluster would refuse every command whose caller has given up.
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
-        }
+            // A program that has lost changes must still be able to unlock.
+            FenceCheck::Exempt
+        } else {
+            self.check_not_fenced().await?
+        };
 
         // A lock request can wait only in the cluster. So the shadow just tries the lock, and a conflict makes the
         // command synchronous.
-        let would_wait = matches!(command, Command::Lock { wait: true, .. });
+        let waits_for_lock = matches!(command, Command::Lock { wait: true, .. });
         let shadow_command = without_waiting(command);
         let shadow_call = CommandCall { command: &shadow_command, ..call };
 
-        // If a session ends before its queue is sent, the queued changes are *lost*. A program that has lost changes
-        // must make no further ones, so `check_caller` fails for it. Lock commands are exempt, because the program must
-        // still be able to unlock. `lost_at_check` is the client's count of lost changes at the last check, and is
-        // unused for lock commands. If the count rises, the check is repeated.
-        let must_check_caller = !is_about_locks(command);
-        let mut lost_at_check = if must_check_caller { self.check_caller().await? } else { 0 };
-
         let mut preparation = Preparation::default();
-        let reason = loop {
+        let why_synchronous = loop {
             let next_step = |holder: &mut Holder| {
-                if must_check_caller && holder.lost_changes != lost_at_check {
-                    return Some(NextStep::CheckCaller);
+                if fence_check.is_outdated(holder) {
+                    return Poll::Ready(NextStep::RepeatFenceCheck);
                 }
                 self.try_queue(holder, shadow_call, &mut preparation)
             };
             match self.wait_for(deadline, next_step).await? {
-                NextStep::CheckCaller => lost_at_check = self.check_caller().await?,
-                // The lock is taken, and the caller wants to wait for it. So the original command goes to the cluster.
-                NextStep::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
-                NextStep::Done(outcome) => return Ok(Some(outcome?)),
+                NextStep::RepeatFenceCheck => fence_check = self.check_not_fenced().await?,
+                NextStep::Done(Err(Refusal::LockConflict)) if waits_for_lock => break Reason::Command,
+                NextStep::Done(outcome) => return Ok(Queueing::Queued(outcome?)),
                 NextStep::Synchronous(reason) => break reason,
                 NextStep::LookAhead(forecast) => {
                     self.look_ahead(forecast, &prefetch).await;
@@ -103,21 +93,21 @@ impl WriteBehindClient {
                 }
                 NextStep::LookUp(at) => {
                     let answer = look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await;
-                    let may_be_queued = preparation.add_lookup(command, at, answer)?;
-                    if !may_be_queued {
-                        break Reason::Command;
+                    match LookupResult::new(command, answer)? {
+                        LookupResult::Exists(ino) => preparation.found.push((at, Some(ino))),
+                        LookupResult::NoSuchName => preparation.found.push((at, None)),
+                        LookupResult::PreventsQueueing => break Reason::Command,
                     }
                 }
             }
         };
 
-        self.prepare_synchronous(command, reason, deadline).await?;
-        // `prepare_synchronous` also returns if the earlier changes were lost instead of confirmed. That loss may
-        // affect the calling program.
-        if must_check_caller && self.holder.lock().lost_changes != lost_at_check {
-            self.check_caller().await?;
+        self.prepare_synchronous(command, why_synchronous, deadline).await?;
+        // The earlier changes may have been lost during that wait, instead of confirmed.
+        if !is_about_locks(command) && fence_check.is_outdated(&self.holder.lock()) {
+            self.check_not_fenced().await?;
         }
-        Ok(None)
+        Ok(Queueing::Synchronous)
     }
 
     /// Wait until a command may be sent synchronously: all earlier changes are confirmed, and the command needs no
@@ -126,7 +116,7 @@ impl WriteBehindClient {
         let mut ending_delegation = None;
         {
             let mut holder = self.holder.lock();
-            holder.policy.note_change(Some(reason), Instant::now());
+            holder.policy.count_synchronous_change(reason, Instant::now());
             *holder.synchronous.entry(reason).or_default() += 1;
             // The cluster executes a synchronous command on a borrowed inode only after the inode was returned. So end
             // the delegation now. Otherwise the cluster would have to ask for the return, which takes longer.

@@ -12,86 +12,103 @@
 use super::steps::{CommandCall, NextStep, Preparation};
 use crate::behind::calls::WriteBehindClient;
 use crate::behind::holder::Holder;
-use crate::behind::policy::Reason;
+use crate::behind::policy::{Decision, Reason};
 use crate::client::caller;
-use keelfs_fs::Plan;
+use keelfs_fs::{Ino, Location, Plan};
+use std::task::Poll;
 use std::time::Instant;
 
 impl WriteBehindClient {
-    /// Queue a command if the shadow can execute it, and otherwise say what it needs. `None`: the command must wait for
-    /// the sender, which brings a grant, makes space in the queue, or returns a delegation that is no longer usable.
+    /// Queue a command if the shadow can execute it, and otherwise say what it needs. `Pending` until the sender has
+    /// brought a grant, made space in the queue, or returned a delegation that is no longer usable.
     pub(super) fn try_queue(
         &self,
         holder: &mut Holder,
         call: CommandCall,
         preparation: &mut Preparation,
-    ) -> Option<NextStep> {
+    ) -> Poll<NextStep> {
         let command = call.command;
         // The command of a killed program must not be queued. The synchronous path fails it without sending it.
         if holder.is_closing || caller::is_gone() {
-            return Some(NextStep::Synchronous(Reason::Command));
+            return synchronous(Reason::Command);
         }
 
         // Without a delegation, an empty shadow tells what the command needs.
         let mut shadow = &self.empty_shadow;
         if let Some(delegation) = &holder.delegation {
-            if !delegation.is_usable() || !holder.queue.has_space() {
-                return None;
+            let accepts_changes = delegation.is_usable() && holder.queue.has_space();
+            if !accepts_changes {
+                return Poll::Pending;
             }
             shadow = &delegation.shadow;
-            // A caller may demand a certain session, but the queue is sent only in the session of the delegation.
-            if call.within.is_some_and(|session| session != shadow.session()) {
-                return Some(NextStep::Synchronous(Reason::Command));
+            // The queue is sent only in the session of the delegation.
+            let demands_other_session = call.within.is_some_and(|session| session != shadow.session());
+            if demands_other_session {
+                return synchronous(Reason::Command);
             }
         }
 
         // If the kernel caches pages of a file, as for a mapping, the mount tells by the file's version which pages are
         // current. A queued change has no version yet, so the changes of such a file's content are synchronous.
         let is_mapped = |ino| (self.options.needs_versions)(ino);
-        let (mut inodes, names) = match shadow.plan(command) {
-            Plan::Never => return Some(NextStep::Synchronous(Reason::Command)),
-            _ if command.changed_content().is_some_and(is_mapped) => {
-                return Some(NextStep::Synchronous(Reason::Mapped));
+        match shadow.plan(command) {
+            Plan::Never => synchronous(Reason::Command),
+            _ if command.changed_content().is_some_and(is_mapped) => synchronous(Reason::Mapped),
+            Plan::Ready { file: versioned_file } => {
+                let used = shadow.uses(command);
+                update_predictions(holder, used);
+                let outcome = self.execute(holder, call, versioned_file);
+                outcome.map_or(Poll::Pending, |outcome| Poll::Ready(NextStep::Done(outcome)))
             }
-            // The shadow has all that the command needs. `file` is the file that may get a new version.
-            Plan::Ready { file } => {
-                // These three records serve only to predict which grants will save time.
-                let now = Instant::now();
-                let why_synchronous = None;
-                holder.policy.note_change(why_synchronous, now);
-                for ino in shadow.uses(command) {
-                    holder.walk.note_changed(ino, now);
-                    holder.policy.bursts.note_used(ino, now);
-                }
-                return self.execute(holder, call, file).map(NextStep::Done);
-            }
-            Plan::Lacks { inodes, names } => (inodes, names),
-        };
-
-        // The shadow lacks `inodes`, and does not know which inodes have the `names`.
-        preparation.forget_granted(|ino| shadow.holds(ino));
-        let found = &preparation.found;
-        inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
-
-        // Ask the policy first, so that no lookup is made for a grant that the policy would reject.
-        if !inodes.is_empty() {
-            let allowed = holder.policy.may_ask(&inodes, Instant::now());
-            if let Err(reason) = allowed {
-                return Some(NextStep::Synchronous(reason));
+            Plan::Lacks { inodes, names } => {
+                preparation.forget_granted(|ino| shadow.holds(ino));
+                prepare_grant(holder, inodes, names, preparation)
             }
         }
-        if let Some(unknown) = names.into_iter().find(|name| found.iter().all(|(at, _)| at != name)) {
-            return Some(NextStep::LookUp(unknown));
-        }
-        if !preparation.has_looked_ahead
-            && let Some(forecast) = holder.walk.forecast(&inodes)
-        {
-            return Some(NextStep::LookAhead(forecast));
-        }
-
-        // Have the sender ask for a grant. If `inodes` is empty, the shadow lacks only numbers for new inodes, which
-        // each grant supplies.
-        holder.wanted.get_or_insert_default().extend(inodes);
-        None
     }
+}
+
+/// The next step for a command whose shadow lacks these `inodes`, and does not know which inodes have these `names`.
+fn prepare_grant(
+    holder: &mut Holder,
+    mut inodes: Vec<Ino>,
+    names: Vec<Location>,
+    preparation: &Preparation,
+) -> Poll<NextStep> {
+    inodes.extend(preparation.found.iter().filter_map(|(_, ino)| *ino));
+
+    // Ask the policy first, so that no lookup is made for a grant that the policy would reject.
+    if !inodes.is_empty()
+        && let Decision::StaySynchronous(reason) = holder.policy.decide_grant(&inodes, Instant::now())
+    {
+        return synchronous(reason);
+    }
+    let was_looked_up = |name: &Location| preparation.found.iter().any(|(at, _)| at == name);
+    if let Some(unknown) = names.into_iter().find(|name| !was_looked_up(name)) {
+        return Poll::Ready(NextStep::LookUp(unknown));
+    }
+    if !preparation.has_looked_ahead
+        && let Some(forecast) = holder.walk.forecast(&inodes)
+    {
+        return Poll::Ready(NextStep::LookAhead(forecast));
+    }
+
+    // Have the sender ask for a grant. If `inodes` is empty, the shadow lacks only numbers for new inodes, which each
+    // grant supplies.
+    holder.next_grant.get_or_insert_default().extend(inodes);
+    Poll::Pending
+}
+
+/// Count a queued change of these inodes. That serves only to predict which grants will save time.
+fn update_predictions(holder: &mut Holder, used: Vec<Ino>) {
+    let now = Instant::now();
+    holder.policy.count_queued_change(now);
+    for ino in used {
+        holder.walk.mark_changed(ino, now);
+        holder.policy.bursts.add_used_inode(ino, now);
+    }
+}
+
+fn synchronous(reason: Reason) -> Poll<NextStep> {
+    Poll::Ready(NextStep::Synchronous(reason))
 }

@@ -12,7 +12,6 @@ use crate::behind::queue::AlteredBytes;
 use crate::client::caller;
 use crate::client::changes::Touch;
 use bytes::Bytes;
-use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{Command, Credentials, Ino, Refusal, Reply};
 
 impl WriteBehindClient {
@@ -41,7 +40,7 @@ impl WriteBehindClient {
             && let Some(cache) = self.shared.cache.get()
         {
             cache.begin_queued(&touched);
-            cache.invalidate_shadow_answers(Some(used));
+            cache.invalidate_shadow_answers(used);
         }
 
         // If the queue is lost, the front end gives errors to the programs whose changes of files were in it. So record
@@ -56,8 +55,7 @@ impl WriteBehindClient {
         // reads of those bytes must wait until the cluster has the change.
         let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
         holder.queue.push_change(change, body.clone(), altered, touched);
-        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
-        if has_full_request {
+        if holder.queue.fills_request() {
             // The sender either pauses, or waits for its requests in flight. Each wait has its own notification.
             self.wake_sender.notify_one();
             self.request_filled.notify_one();

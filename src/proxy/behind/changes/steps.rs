@@ -22,6 +22,14 @@ pub(crate) struct CommandCall<'a> {
     pub body: &'a Bytes,
 }
 
+/// What write-behind has done with a command.
+pub(crate) enum Queueing {
+    /// The command has completed in memory, with this reply.
+    Queued(Reply),
+    /// The caller must send the command itself. No earlier change is left in the queue.
+    Synchronous,
+}
+
 /// What must happen next for a command.
 pub(super) enum NextStep {
     /// Nothing: the shadow has executed or refused the command.
@@ -34,7 +42,7 @@ pub(super) enum NextStep {
     Synchronous(Reason),
     /// A queue was lost meanwhile, because its session ended. A program whose changes were in that queue must make no
     /// further changes, so check again whether the caller is such a program.
-    CheckCaller,
+    RepeatFenceCheck,
 }
 
 /// What was found out for a command that the shadow cannot execute yet.
@@ -64,25 +72,26 @@ impl Preparation {
             !is_granted
         });
     }
+}
 
-    /// Record the answer to the lookup of a name of this command. `false`: the command cannot be queued.
-    pub(super) fn add_lookup(
-        &mut self,
-        command: &Command,
-        at: Location,
-        answer: Result<Answer, Failure>,
-    ) -> Result<bool, Failure> {
+/// What the lookup of a name in a command means for that command.
+pub(super) enum LookupResult {
+    Exists(Ino),
+    NoSuchName,
+    PreventsQueueing,
+}
+
+impl LookupResult {
+    pub(super) fn new(command: &Command, answer: Result<Answer, Failure>) -> Result<LookupResult, Failure> {
         let is_rename = matches!(command, Command::Rename { .. });
-        let ino = match answer {
+        Ok(match answer {
             // The move of a directory is never queued.
-            Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => return Ok(false),
-            Ok(Answer::Attributes(found)) => Some(found.ino),
-            Err(Failure::Refused(Refusal::NoSuchName)) => None,
+            Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => Self::PreventsQueueing,
+            Ok(Answer::Attributes(found)) => Self::Exists(found.ino),
+            Err(Failure::Refused(Refusal::NoSuchName)) => Self::NoSuchName,
             // The lookup has not told which inode to ask for, so leave the command to the cluster.
-            Ok(_) | Err(Failure::Refused(_)) => return Ok(false),
+            Ok(_) | Err(Failure::Refused(_)) => Self::PreventsQueueing,
             Err(failure) => return Err(failure),
-        };
-        self.found.push((at, ino));
-        Ok(true)
+        })
     }
 }

@@ -12,7 +12,7 @@
 //! A task, the *sender*, sends grants, changes and the return through the same queue. The cluster *confirms* each
 //! request with a *status* (`DelegationStatus`), which describes the delegation after the request. For example:
 //!
-//! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::wanted`], and waits.
+//! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::next_grant`], and waits.
 //! 2. The sender calls [`Holder::next_request`], which queues a grant for 5, and for inodes that will probably be
 //!    needed.
 //! 3. [`Holder::confirm`] gets the status. That begins the delegation, and copies the granted inodes into its

@@ -23,56 +23,68 @@ impl Holder {
                 delegation.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
-            _ if self.requested.is_none() => self.queue_grant(lifetime, now),
-            // The previous grant is not confirmed yet.
-            _ => {}
+            // At most one grant is queued or in flight.
+            _ if self.unconfirmed_grant.is_some() => {}
+            _ => self.queue_grant(lifetime, now),
         }
-        self.queue.take()
+        self.queue.take_batch()
     }
 
     /// The entries of a request that may be sent while others are in flight. `None`: the queue has too little data for
     /// that, or a grant or the return is due. Those are sent only when no other request is in flight.
     pub fn further_request(&mut self, now: Instant) -> Option<Batch> {
         let delegation = self.delegation.as_ref()?;
-        if !delegation.may_stream || delegation.must_be_returned(now) {
+        let is_grant_or_return_due = delegation.must_be_returned(now) || self.next_grant.is_some();
+        if is_grant_or_return_due {
             return None;
         }
-        let is_grant_due = self.wanted.is_some();
-        if !is_grant_due && self.queue.has_stream() { Some(self.queue.take()) } else { None }
+        if delegation.may_stream && self.queue.is_worth_streaming() { Some(self.queue.take_batch()) } else { None }
     }
 
     /// Queue a grant, if waiting commands need one.
     fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
-        let Some(wanted) = self.wanted.take() else { return };
+        let Some(wanted) = self.next_grant.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
-        // An inode that another client has needed recently is *paused*: this client does not ask for it for a while.
-        let may_request = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
-        let requested: Vec<Ino> = wanted.into_iter().filter(may_request).take(QUEUED_ITEMS_MAX).collect();
-        // Each grant also supplies inode numbers for the files that the client will create. So if the shadow has used
-        // up its numbers, even a grant without inodes is useful.
+        let needed: Vec<Ino> =
+            wanted.into_iter().filter(|ino| self.may_request(*ino, now)).take(QUEUED_ITEMS_MAX).collect();
+        // Each grant also supplies inode numbers for the files that the client will create.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
-        if requested.is_empty() && !lacks_numbers {
+        let is_useful = lacks_numbers || !needed.is_empty();
+        if !is_useful {
             return;
         }
 
-        // Each grant takes a round of replication. So fill it up with the inodes that will probably be changed next:
-        // * those that a program has seen in the same listing as a requested inode;
-        // * `predicted`: those that a program which walks through a tree, such as `rm -r`, will reach next;
-        // * those that earlier *bursts* have used, short runs of changes that began at the same inode as this one.
-        let listed_together = requested.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
-        let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
-        let mut inodes = requested.clone();
-        for ino in listed_together.chain(&predicted).chain(expected_in_burst) {
-            let has_room = inodes.len() < QUEUED_ITEMS_MAX;
-            if has_room && may_request(ino) && !inodes.contains(ino) {
-                inodes.push(*ino);
-            }
-        }
-
+        let inodes = self.with_likely_inodes(&needed, &predicted, now);
         // The client must predict the results of its changes, so it gets nothing if the state has a newer format than
         // this build's `FORMAT`. If the client has a scoped certificate, its node fills in the directory as `within`.
         let grant = Grant { inodes, format: FORMAT, lifetime_ns: lifetime.as_nanos() as u64, within: None };
         self.queue.push(QueuedStep::Grant(grant));
-        self.requested = Some(requested);
+        self.unconfirmed_grant = Some(needed);
+    }
+
+    /// The `needed` inodes, and then those that will probably be changed next. Each grant takes a round of replication,
+    /// so it is filled up with:
+    ///
+    /// * the inodes that a program has seen in the same listing as a needed inode;
+    /// * those `predicted` for a program that walks through a tree, such as `rm -r`;
+    /// * those that earlier *bursts* have used, short runs of changes that began at the same inode as this one.
+    fn with_likely_inodes(&self, needed: &[Ino], predicted: &[Ino], now: Instant) -> Vec<Ino> {
+        let listed_together = needed.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
+        let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
+        let mut inodes = needed.to_vec();
+        for ino in listed_together.chain(predicted).chain(expected_in_burst) {
+            if inodes.len() >= QUEUED_ITEMS_MAX {
+                break;
+            }
+            if self.may_request(*ino, now) && !inodes.contains(ino) {
+                inodes.push(*ino);
+            }
+        }
+        inodes
+    }
+
+    /// A grant asks for no inode that is borrowed already, or *paused* because another client has needed it recently.
+    fn may_request(&self, ino: Ino, now: Instant) -> bool {
+        !self.holds(ino) && !self.policy.is_paused(ino, now)
     }
 }

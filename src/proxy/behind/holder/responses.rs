@@ -8,9 +8,10 @@
 use super::delegation::{Delegation, Phase};
 use super::state::Holder;
 use crate::behind::clock::LeaderClock;
+use crate::behind::policy::Conflict;
 use crate::client::changes::Touch;
 use keelfs_base::timing::SHADOW_VALID_TIME;
-use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, LogIndex, Queued, QueuedStep, SessionId, Shadow};
+use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, Ino, LogIndex, Queued, QueuedStep, SessionId, Shadow};
 use std::time::{Duration, Instant};
 
 /// The client gives its queued changes their file times itself, from an estimate of the leader's clock. These times may
@@ -46,20 +47,21 @@ impl Holder {
             delegation.end();
         }
 
-        // A requested inode that was not granted is probably in use by another client. So *pause* it: do not ask for it
-        // again for a while. The exception is a status with a recall. The cluster grants nothing at all during a
-        // recall, so a missing inode then says nothing about that inode.
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
-        if has_grant {
-            for ino in self.requested.take().unwrap_or_default() {
-                if !self.holds(ino) && recalled.is_none() {
-                    self.policy.pause(ino, now);
-                }
-            }
+        let requested = if has_grant { self.unconfirmed_grant.take().unwrap_or_default() } else { Vec::new() };
+        match recalled {
+            // The cluster grants nothing at all during a recall, so a missing inode then says nothing about that inode.
+            Some(cause) => self.recall(cause, now),
+            None => self.pause_ungranted(&requested, now),
         }
+    }
 
-        if let Some(cause) = recalled {
-            self.recall(cause, now);
+    /// Do not ask again for a while for the inodes that were not granted. Another client probably uses them.
+    fn pause_ungranted(&mut self, requested: &[Ino], now: Instant) {
+        for &ino in requested {
+            if !self.holds(ino) {
+                self.policy.pause(ino, now);
+            }
         }
     }
 
@@ -112,28 +114,33 @@ impl Holder {
             delegation.end();
             self.recalls += 1;
         }
-        // The cause names the inode that the other client needs. Usually that inode is borrowed. Otherwise it is a
-        // directory above the borrowed inodes, which the other client wants to rename, for example. The policy must
-        // know which, because any new grant below that directory would be in the other client's way again.
-        let is_above = matches!(cause, Cause::Inode(ino) if !self.holds(ino));
-        self.policy.note_recall(cause, is_above, now);
-        self.wanted = None;
+        let conflict = match cause {
+            // If the inode that the other client needs is not borrowed, it is a directory above the borrowed ones.
+            Cause::Inode(ino) if !self.holds(ino) => Conflict::WholeSubtree,
+            _ => Conflict::BorrowedInodes,
+        };
+        self.policy.suspend(cause, conflict, now);
+        self.next_grant = None;
     }
 
     /// Drop the queue and the delegation, when the queued changes are lost. Returns what the unsent entries have
     /// touched, so that the caller can tell the cache that these changes are no longer pending.
-    pub fn clear(&mut self) -> Vec<Touch> {
+    pub fn discard_queue_and_delegation(&mut self) -> Vec<Touch> {
         self.forget_delegation();
-        self.queue.clear()
+        self.queue.discard_all()
     }
 
     /// Drop the delegation with its shadow, and the plans for further grants.
     fn forget_delegation(&mut self) {
-        let was_recalled = self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled);
-        self.policy.note_return(was_recalled, Instant::now());
+        // The client that has recalled the delegation can go on only now.
+        if self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled) {
+            self.policy.restart_suspension(Instant::now());
+        }
+        // The changes under the ended delegation do not count towards the next grant.
+        self.policy.reset_streak();
         self.delegation = None;
-        self.wanted = None;
-        self.requested = None;
+        self.next_grant = None;
+        self.unconfirmed_grant = None;
         self.predicted.clear();
     }
 }

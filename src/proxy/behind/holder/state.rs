@@ -23,12 +23,11 @@ pub struct Holder {
     pub walk: Walk,
     /// The inodes that the program which `walk` follows will probably reach next. The next grant asks for them too.
     pub predicted: Vec<Ino>,
-    /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
-    /// each grant also supplies the numbers for new inodes.
-    pub wanted: Option<BTreeSet<Ino>>,
-    /// The inodes that have moved from `wanted` into a grant which the cluster has not confirmed yet. `None`: there is
-    /// no such grant.
-    pub(super) requested: Option<Vec<Ino>>,
+    /// The grant that commands wait for and that is not queued yet, with the inodes that they need. It may have no
+    /// inodes, because each grant also supplies the numbers for new inodes.
+    pub next_grant: Option<BTreeSet<Ino>>,
+    /// The grant that is queued or in flight, with the inodes that it has taken from `next_grant`.
+    pub(super) unconfirmed_grant: Option<Vec<Ino>>,
     /// The latest time that a program has seen in the attributes of a file. The client chooses the file times of its
     /// queued changes itself, and must choose later ones, because programs such as `make` compare the times of files.
     pub(super) latest_seen_time: Timestamp,
@@ -46,7 +45,8 @@ pub struct Holder {
 impl Holder {
     /// Whether the sender has nothing to do.
     pub fn is_idle(&self) -> bool {
-        self.delegation.is_none() && self.wanted.is_none() && !self.queue.has_unsent()
+        let has_work = self.delegation.is_some() || self.next_grant.is_some() || self.queue.has_unsent();
+        !has_work
     }
 
     /// Whether this inode is borrowed, even if the delegation is no longer usable.

@@ -13,18 +13,16 @@ use super::state::Holder;
 use keelfs_fs::{Attributes, Timestamp};
 
 impl Holder {
-    /// Note that a program has got these attributes. Its later changes must get later times than it has seen here,
-    /// because `make` compares the times of files.
-    pub fn note_seen(&mut self, inode: &Attributes) {
+    /// Give later changes later times than these attributes have, which a program has got.
+    pub fn advance_seen_time(&mut self, inode: &Attributes) {
         if inode.ctime <= self.latest_seen_time {
             return;
         }
-        // The time to remember is normally the ctime. But if a file was once changed under a clock that was far ahead,
-        // its ctime stays far ahead, because a ctime never decreases. Such a time must not spread to other files, so
-        // the mtime is taken instead, or nothing if the mtime is far ahead too. Without a delegation, the leader's time
-        // is unknown, and any time counts as plausible here; `next_time` checks the remembered time later.
+        // Without a delegation, the leader's time is unknown. `next_time` then checks the remembered time later.
         let now = self.delegation.as_ref().map(Delegation::time);
         let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
+        // A ctime never decreases, and so stays far ahead after a change under a wrong clock. Such a time must not
+        // spread to other files, so the mtime is the second choice.
         if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
             self.latest_seen_time = self.latest_seen_time.max(time);
         }

@@ -11,7 +11,6 @@ use super::request::{FlushResult, PendingFlush};
 use crate::behind::calls::WriteBehindClient;
 use crate::behind::queue::Queue;
 use crate::session::Session;
-use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::Refusal;
 use std::time::Instant;
 
@@ -40,7 +39,7 @@ impl WriteBehindClient {
                 // case the session still lives, but the client treats it as ended too: the session can queue nothing
                 // more, and may lack locks that programs count on. The number of open inodes is only for the error
                 // message.
-                self.shared.current.note_ended(session, self.shared.opens.lock().len());
+                self.shared.current.mark_ended(session, self.shared.opens.lock().len());
                 let why = match refusal {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
                     _ => "the cluster has refused one of them, which is a defect of keelfs",
@@ -54,9 +53,9 @@ impl WriteBehindClient {
             cache.end_queued(payload.touched);
         }
 
-        // Skip the sender's next pause if a full request is waiting, or if the delegation must be returned.
-        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
-        if has_full_request || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable()) {
+        // Skip the sender's next pause if there is urgent work.
+        let must_return = || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable());
+        if holder.queue.fills_request() || must_return() {
             self.wake_sender.notify_one();
         }
         self.progress.notify_waiters();

@@ -34,6 +34,12 @@ const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 /// The most requests in flight.
 const IN_FLIGHT_MAX: usize = 4;
 
+/// How one try of a request has ended.
+enum Delivery {
+    Final(FlushResult),
+    MustRepeat,
+}
+
 impl WriteBehindClient {
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
@@ -59,8 +65,7 @@ impl WriteBehindClient {
                 oldest_try = tries.next() => oldest_try,
                 () = self.request_filled.notified() => continue,
             };
-            // `tries` is not empty, so the outer `Option` is `Some`. The inner one is `None` if the try has failed.
-            let Some(Some(result)) = oldest_try else { break };
+            let Some(Delivery::Final(result)) = oldest_try else { break };
             if let Some(oldest) = in_flight.pop_front() {
                 self.apply_answer(session, oldest, result);
             }
@@ -81,19 +86,15 @@ impl WriteBehindClient {
             sleep(GATHER_TIME).await;
             time = TRY_TIME.min(time * 2);
             let tried = self.try_to_deliver(request, time).await;
-            if let Some(result) = tried {
+            if let Delivery::Final(result) = tried {
                 return result;
             }
         }
     }
 
-    /// Send a request, and wait for `time` plus the time for its data. `None`: the request must be repeated. The future
-    /// has its own copy of the request, so that the caller can move the request meanwhile.
-    fn try_to_deliver(
-        &self,
-        request: &PendingFlush,
-        time: Duration,
-    ) -> impl Future<Output = Option<FlushResult>> + use<'_> {
+    /// Send a request, and wait for `time` plus the time for its data. The future has its own copy of the request, so
+    /// that the caller can move the request meanwhile.
+    fn try_to_deliver(&self, request: &PendingFlush, time: Duration) -> impl Future<Output = Delivery> + use<'_> {
         let sending = Duration::from_secs((request.payload.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let flush = request.flush.clone();
         let body = request.body.clone();
@@ -102,14 +103,16 @@ impl WriteBehindClient {
             // An idle mount renews its session less often. Record that this session is not idle.
             self.shared.is_active.store(true, Relaxed);
             match flushed {
-                Ok(status) => Some(Ok(status)),
+                Ok(status) => Delivery::Final(Ok(status)),
                 // Only two refusals are final: the session has ended, or the cluster has refused one of the queued
                 // changes (`BROKEN_QUEUE`). After either, the rest of the queue cannot be executed.
-                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
+                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => {
+                    Delivery::Final(Err(refusal))
+                }
                 // A closed proxy no longer renews its session. So stop repeating, as if the session had ended.
-                Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),
+                Err(_) if self.is_closed() => Delivery::Final(Err(Refusal::SessionEnded)),
                 // Any other failure may pass, such as the refusal of a request that has overtaken an earlier one.
-                Err(_) => None,
+                Err(_) => Delivery::MustRepeat,
             }
         }
     }

@@ -132,8 +132,10 @@ impl WriteBehindClient {
     /// the shadow depends only on the inode, which suffices only while no other client can change the inode.
     fn invalidate_before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
-        if let Some(cache) = self.shared.cache.get() {
-            cache.invalidate_shadow_answers(held);
+        let Some(cache) = self.shared.cache.get() else { return };
+        match held {
+            Some(inodes) => cache.invalidate_shadow_answers(inodes),
+            None => cache.invalidate_all_shadow_answers(),
         }
     }
 

@@ -69,7 +69,7 @@ impl Cache {
 
     /// Cache an answer, and the answers to other queries that follow from it. The node forbids that by sending no
     /// dependencies.
-    pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
+    pub(crate) fn store_answer(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         // A deliberate bug that the tests must find: invalidations between the request and its answer are ignored.
         if bugs::is_enabled(Bug::KeptOvertaken) {
@@ -78,12 +78,12 @@ impl Cache {
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
             (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
-                // `keep_attributes` also caches the answer to `query` itself, so the insertion below is not needed.
-                return self.keep_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
+                // `store_attributes` also caches the answer to `query` itself, so the insertion below is not needed.
+                return self.store_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
                 for entry in entries {
-                    self.keep_lookup(fill, *ino, entry, &leased.without_xattrs);
+                    self.store_lookup(fill, *ino, entry, &leased.without_xattrs);
                 }
             }
             _ => {}
@@ -94,17 +94,17 @@ impl Cache {
     }
 
     /// Cache an entry of a listing as the answer to a lookup of its name.
-    fn keep_lookup(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
+    fn store_lookup(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
         // The attributes depend on the inode and on all its names, because removing a name changes the link count. The
         // listing shows only one name, so a file with several names is not cached.
         let Some(dependencies) = entry.attributes.dependencies_at(parent, &entry.name) else { return };
         let lookup = Query::Lookup { parent, name: entry.name.clone() };
-        self.keep_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
+        self.store_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
     }
 
     /// Cache attributes as the answer to this query, and to a query for the inode's attributes. If the inode is in
     /// `without_xattrs`, also cache an empty list of extended attributes.
-    fn keep_attributes(
+    fn store_attributes(
         &self,
         CacheFill { requested_at, .. }: CacheFill,
         query: Query,

@@ -38,7 +38,7 @@ pub struct Validity {
 
 impl Cache {
     /// Block invalidations until the guard is dropped.
-    pub(crate) fn hold(&self) -> CacheGuard<'_> {
+    pub(crate) fn block_invalidations(&self) -> CacheGuard<'_> {
         CacheGuard { cache: self, lease: self.lease.read(), borrowed: None }
     }
 }

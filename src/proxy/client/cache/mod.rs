@@ -26,6 +26,7 @@ mod values;
 pub(crate) use answers::CacheFill;
 pub use guard::{CacheGuard, Validity};
 pub use parts::{Cache, Delay, Lease, OnDrop};
+pub(super) use renewals::{LeaseStatus, RenewalKind};
 pub(super) use values::{Cached, Key, Value};
 
 #[cfg(test)]

@@ -10,23 +10,30 @@
 //! With write-behind, the front end also gets answers that bypass the cache: they come from the *shadow*, the client's
 //! in-memory copy of the inodes that are delegated to it. The changes of those inodes are reported in the same way.
 
-use super::parts::{Cache, Lease};
+use super::parts::{Cache, EVERYTHING, Lease};
 use crate::client::changes::Touch;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Ino, Object, Request, Sequence, SessionId};
 
-/// A command of this client that is in flight.
-///
-/// If this is dropped before [`OwnChange::settle`], the outcome is unknown: the command may still be executed at any
-/// time, and no invalidation would tell. So the lease then ends, and with it the use of all cached answers.
+/// A command of this client that is in flight. End it with [`OwnChange::complete`] if its outcome is known.
 pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
     touches: Vec<Touch>,
-    is_settled: bool,
+    outcome: Outcome,
+}
+
+/// What is known about a command when its [`OwnChange`] is dropped.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    /// The command was executed, or certainly will not be.
+    Known,
+    /// The command may still be executed at any time, and no invalidation would tell. So the lease ends, and with it
+    /// the use of all cached answers.
+    Unknown,
 }
 
 impl Cache {
-    /// Outdate what an own command touches, until the returned [`OwnChange`] is settled or dropped. Call this before
+    /// Outdate what an own command touches, as long as the returned [`OwnChange`] exists. Call this before
     /// sending the request.
     pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
         let mut touches = Touch::of(&request.command);
@@ -41,7 +48,7 @@ impl Cache {
         if bugs::is_enabled(Bug::WriterNotInvalidated) {
             lease.changes.end(&std::mem::take(&mut touches));
         }
-        OwnChange { cache: self, touches, is_settled: false }
+        OwnChange { cache: self, touches, outcome: Outcome::Unknown }
     }
 
     /// Outdate what a queued change of write-behind touches. It counts as in flight until [`Cache::end_queued`].
@@ -54,28 +61,34 @@ impl Cache {
     /// End queued changes, which the cluster has confirmed, or which were given up.
     pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
         // They end like any other own change, by the `drop` of an `OwnChange`.
-        drop(OwnChange { cache: self, touches, is_settled: true });
+        drop(OwnChange { cache: self, touches, outcome: Outcome::Known });
     }
 
-    /// Tell the front end to drop what the shadow has answered about these inodes. `None`: everything.
-    pub(crate) fn invalidate_shadow_answers(&self, inodes: Option<Vec<Ino>>) {
-        let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
-        self.report_objects(&self.lease.write(), objects.as_deref());
+    /// Tell the front end to drop what the shadow has answered about these inodes.
+    pub(crate) fn invalidate_shadow_answers(&self, inodes: Vec<Ino>) {
+        let objects: Vec<Object> = inodes.into_iter().map(Object::Inode).collect();
+        self.report_objects(&self.lease.write(), &objects);
+    }
+
+    /// Tell the front end to drop everything, which includes all answers of the shadow.
+    pub(crate) fn invalidate_all_shadow_answers(&self) {
+        let _excludes_cache_guards = self.lease.write();
+        (self.on_drop)(EVERYTHING);
     }
 
     /// Tell the front end of an own change.
     fn report_own_change(&self, lease: &Lease, touches: &[Touch]) {
         if !touches.is_empty() {
             let objects: Vec<Object> = touches.iter().map(Touch::object).collect();
-            self.report_objects(lease, Some(&objects));
+            self.report_objects(lease, &objects);
         }
     }
 
     /// Call `on_drop`. A list of objects promises the front end that the lease still lasts, and so that nothing else
-    /// has changed. Without a lease, the changes of other clients go unreported, so this passes `None`: everything.
-    fn report_objects(&self, lease: &Lease, objects: Option<&[Object]>) {
-        let objects = if lease.is_valid(&self.awake) { objects } else { None };
-        (self.on_drop)(objects);
+    /// has changed. Without a lease, the changes of other clients go unreported, so everything must be dropped.
+    fn report_objects(&self, lease: &Lease, objects: &[Object]) {
+        let outdated = if lease.is_valid(&self.awake) { Some(objects) } else { EVERYTHING };
+        (self.on_drop)(outdated);
     }
 
     /// The client's newest session, and the first sequence number that it has not used yet. The client tells the node
@@ -87,7 +100,7 @@ impl Cache {
 
 impl OwnChange<'_> {
     /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
-    pub(crate) fn settle(mut self) {
+    pub(crate) fn complete(mut self) {
         if !self.touches.is_empty() {
             // `begin_change` has told the front end already, and the cache has given no answers about these objects
             // since. But the shadow may have answered meanwhile, without the effect of this command, which was sent
@@ -95,7 +108,7 @@ impl OwnChange<'_> {
             // `CacheGuard`, under which such an answer may be on its way to the kernel.
             self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
-        self.is_settled = true;
+        self.outcome = Outcome::Known;
     }
 }
 
@@ -111,12 +124,12 @@ impl Drop for OwnChange<'_> {
         // no renewals. So check here too.
         if lease.changes.is_full() {
             lease.changes.touch_all();
-            (self.cache.on_drop)(None);
+            (self.cache.on_drop)(EVERYTHING);
         }
-        if !self.is_settled {
+        if self.outcome == Outcome::Unknown {
             // The mark keeps the next renewal from reviving this lease. The client must get a new one.
             lease.is_abandoned = true;
-            self.cache.end_lease(&mut lease);
+            self.cache.end_locked_lease(&mut lease);
         }
     }
 }

@@ -36,6 +36,9 @@ const HOT_PART: f64 = 0.5;
 /// invalidation to its node.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
+/// The argument of [`OnDrop`] that makes the front end drop all answers.
+pub(super) const EVERYTHING: Option<&[Object]> = None;
+
 /// Lets the front end delay the confirmation of an invalidation. A mount cannot make the kernel drop a cached name, and
 /// so must wait until the name has expired there. The client awaits the returned future after [`OnDrop`], and before it
 /// confirms. Meanwhile, other answers can be used.

@@ -13,13 +13,15 @@ const QUERY: Query = Query::ListXattrs { ino: Ino(2) };
 
 fn renew(cache: &Cache, is_new: bool) -> bool {
     let invalidation = Invalidation { through: 0, objects: (!is_new).then(Vec::new) };
-    cache.apply_renewal(NODE, &Renewal { invalidation, lease_us: 3_600_000_000 }, Instant::now(), is_new)
+    let kind = if is_new { RenewalKind::First } else { RenewalKind::Later };
+    let renewal = Renewal { invalidation, lease_us: 3_600_000_000 };
+    cache.apply_renewal(NODE, &renewal, Instant::now(), kind) == LeaseStatus::Extended
 }
 
 /// Whether the answer to this question is used.
 fn is_kept(cache: &Cache, fill: CacheFill) -> bool {
     let (answer, dependencies) = (Ok(Answer::Bytes(Bytes::new())), Some(vec![Object::Inode(Ino(2))]));
-    cache.keep(fill, &QUERY, &LeasedAnswer { answer, dependencies, without_xattrs: Vec::new() });
+    cache.store_answer(fill, &QUERY, &LeasedAnswer { answer, dependencies, without_xattrs: Vec::new() });
     cache.answer(&QUERY).is_some()
 }
 
@@ -35,10 +37,10 @@ fn nothing_that_an_own_change_touches_is_kept_until_its_reply() {
     let (first, second) = (change(&cache), change(&cache));
     assert_eq!(drops.try_iter().last(), Some(Some(vec![Object::Inode(Ino(2))])), "the kernel drops it too");
     assert!(cache.answer(&QUERY).is_none());
-    first.settle();
+    first.complete();
     let during = cache.begin_fill().unwrap();
     assert!(!is_kept(&cache, during), "the second one is in flight");
-    second.settle();
+    second.complete();
     assert!(!is_kept(&cache, during), "this answer may be from before the change");
     assert!(is_kept(&cache, cache.begin_fill().unwrap()));
 }

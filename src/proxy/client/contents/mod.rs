@@ -109,13 +109,13 @@ impl Cache {
         let position = |offset: u64| (offset - start).min(bytes.len() as u64) as usize;
         let part = bytes.slice(position(range.offset)..position(range.end()));
 
-        // Any own write may change the `Head`. So no write at all is allowed if the caller needs the `Head`, or if the
-        // read is cut short by the end of the file, and so depends on the size. Otherwise only writes to `part` matter.
+        // Any own write may change the `Head`, on which a read that is cut short by the end of the file depends too.
         let range_passes_end_of_file = range.end() > head.size;
         // If the cached bytes stop before the end of the file, `part` is cut short by the end of its piece instead.
         let bytes_reach_end_of_file = start + bytes.len() as u64 >= head.size;
         let depends_on_size = range_passes_end_of_file && bytes_reach_end_of_file;
-        let is_valid = if needs == Needs::BytesAndHead || depends_on_size {
+        let depends_on_head = needs == Needs::BytesAndHead || depends_on_size;
+        let is_valid = if depends_on_head {
             lease.is_current(&cached)
         } else {
             !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, cached.requested_at)
@@ -168,46 +168,56 @@ impl Cache {
     }
 
     /// Cache the response to a read of this range. `objects` are the dependencies of the response.
-    pub(crate) fn keep_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
+    pub(crate) fn store_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
-        let keep = |key, value| {
-            self.entries.insert(
-                key,
-                Arc::new(Cached { requested_at: fill.requested_at, dependencies: dependencies.clone(), value }),
-            );
+        let store = |key, value| {
+            let cached = Cached { requested_at: fill.requested_at, dependencies: dependencies.clone(), value };
+            self.entries.insert(key, Arc::new(cached));
         };
-        // The bytes are copied. A slice would keep the whole response in memory after the other pieces are evicted.
-        let copy = |bytes| Value::Bytes(head, Bytes::copy_from_slice(bytes));
-        let end = range.offset + bytes.len() as u64;
 
         // If the file has more bytes than these, remember the `Head`, so that this fetch can serve as a `Baseline`.
         if (bytes.len() as u64) < head.size {
-            keep(Key::Head(range.ino), Value::Head(head));
+            store(Key::Head(range.ino), Value::Head(head));
         }
-
-        // A range that does not consist of whole pieces is cached as it is, if the response is complete. An empty range
-        // needs its own test: at the border of a piece it equals `whole_pieces(range)`, although it covers no piece.
-        if range.length == 0 || range != whole_pieces(range) {
-            if bytes.len() == range.bytes_in(head) {
-                keep(Key::Range(range), copy(bytes));
-                keep(Key::LastMiss(range.ino, last_piece(range)), Value::Miss { end, file_bytes: head.size });
-            }
-            return;
-        }
-
-        // A piece beyond the end of the file is cached as empty.
-        let first = range.offset / PIECE_BYTES;
-        if range.offset >= head.size {
-            keep(Key::Piece(range.ino, first), copy(&[]));
-            return;
-        }
-        // A short piece is complete only at the end of the file.
-        for (piece, number) in bytes.chunks(PIECE_BYTES as usize).zip(first..) {
-            if piece.len() as u64 == PIECE_BYTES || end >= head.size {
-                keep(Key::Piece(range.ino, number), copy(piece));
-            }
+        // At the border of a piece, an empty range equals `whole_pieces(range)`, although it covers no piece.
+        let consists_of_pieces = range.length > 0 && range == whole_pieces(range);
+        if consists_of_pieces {
+            store_pieces(range, head, bytes, &store);
+        } else {
+            store_exact_range(range, head, bytes, &store);
         }
     }
+}
+
+/// Store the response to a read of whole pieces.
+fn store_pieces(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn(Key, Value)) {
+    let first = range.offset / PIECE_BYTES;
+    let is_beyond_end_of_file = range.offset >= head.size;
+    if is_beyond_end_of_file {
+        return store(Key::Piece(range.ino, first), copied(head, &[]));
+    }
+    let reaches_end_of_file = range.offset + bytes.len() as u64 >= head.size;
+    for (piece, number) in bytes.chunks(PIECE_BYTES as usize).zip(first..) {
+        let is_complete = piece.len() as u64 == PIECE_BYTES || reaches_end_of_file;
+        if is_complete {
+            store(Key::Piece(range.ino, number), copied(head, piece));
+        }
+    }
+}
+
+/// Store the response to a read of any other range as it is, if the response is complete.
+fn store_exact_range(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn(Key, Value)) {
+    if bytes.len() == range.bytes_in(head) {
+        let end = range.offset + bytes.len() as u64;
+        store(Key::Range(range), copied(head, bytes));
+        store(Key::LastMiss(range.ino, last_piece(range)), Value::Miss { end, file_bytes: head.size });
+    }
+}
+
+/// A value with a copy of these bytes. A slice would keep the whole response in memory after its other pieces are
+/// evicted.
+fn copied(head: Head, bytes: &[u8]) -> Value {
+    Value::Bytes(head, Bytes::copy_from_slice(bytes))
 }
 
 /// What is left of a range after its `first` bytes. `None`: the range or the file ends with them.

@@ -1,6 +1,7 @@
 //! A cache in front of one file, which is an array of bytes.
 
 use super::*;
+use crate::client::cache::{LeaseStatus, RenewalKind};
 use crate::client::changes::Touch;
 use keelfs_fs::Command;
 use keelfs_protocol::{Invalidation, Renewal};
@@ -42,7 +43,8 @@ impl Rig {
     fn tell_of_change(&self) {
         let invalidation = Invalidation { through: 0, objects: Some(vec![Object::Inode(FILE)]) };
         let renewal = Renewal { invalidation, lease_us: 3_600_000_000 };
-        assert!(self.cache.apply_renewal(([127, 0, 0, 1], 1).into(), &renewal, Instant::now(), false));
+        let status = self.cache.apply_renewal(([127, 0, 0, 1], 1).into(), &renewal, Instant::now(), RenewalKind::Later);
+        assert!(status == LeaseStatus::Extended);
     }
 
     fn head(&self) -> Head {
@@ -68,7 +70,7 @@ impl Rig {
         let Some(Response { fill, range, head, bytes }) = response else { return };
         self.requests += 1;
         self.fetched_bytes += bytes.len() as u64;
-        self.cache.keep_bytes(fill, range, head, &bytes, &[Object::Inode(FILE)]);
+        self.cache.store_bytes(fill, range, head, &bytes, &[Object::Inode(FILE)]);
     }
 
     fn read(&mut self, range: FileRange) {
