@@ -23,8 +23,8 @@ use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
-    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, DelegationStatus, LogIndex, QueuedStep, Refusal,
-    Request, Sequence, SessionId,
+    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, DelegationStatus, LogIndex, Queued, QueuedStep,
+    Refusal, Request, Sequence, SessionId, State,
 };
 use keelfs_protocol::{Flush, Tried, TryError, Unavailable, check_body, deadline};
 use keelfs_raft::{Replica, wall_clock};
@@ -40,6 +40,38 @@ use tokio::time::{sleep, timeout_at};
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
 /// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
+
+/// A mount drops from its own cache what its commands touch. So it tells its node in `NameSession` to send no
+/// invalidations for the commands of its session from some sequence number on. Queued entries need no invalidations
+/// either. They get the highest sequence number, which that rule always covers.
+const QUEUED_SEQUENCE: Sequence = Sequence(u64::MAX);
+
+/// Who has sent a `Flush` to this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FlushSender {
+    Holder,
+    /// Another node, which takes this node for the leader.
+    ForwardingNode,
+}
+
+/// What a state says about a delegation.
+#[derive(PartialEq, Eq)]
+enum RecallStatus {
+    NotRecalled,
+    Recalled,
+    /// The delegation has ended, or the state is older than its first grant.
+    Absent,
+}
+
+impl RecallStatus {
+    fn of(delegation: LogIndex, state: &State) -> RecallStatus {
+        match state.is_recalled(delegation) {
+            Some(false) => RecallStatus::NotRecalled,
+            Some(true) => RecallStatus::Recalled,
+            None => RecallStatus::Absent,
+        }
+    }
+}
 
 /// Recalls delegations, and passes queued entries to the leader.
 pub(crate) struct Delegations {
@@ -88,7 +120,7 @@ impl Delegations {
 
     /// Whether this node's state has this delegation, and nobody has recalled it yet.
     fn awaits_recall(&self, delegation: LogIndex) -> bool {
-        self.replica.state().is_recalled(delegation) == Some(false)
+        RecallStatus::of(delegation, &self.replica.state()) == RecallStatus::NotRecalled
     }
 
     /// Have the leader propose the recall. `Ok`: the command has an outcome, which may also be a refusal.
@@ -111,9 +143,8 @@ impl Delegations {
         let mut applied = self.replica.applied();
         loop {
             let state = self.replica.state();
-            // `is_recalled` is `None` if the state lacks the delegation. That means that the delegation has ended only
-            // if the state has applied the delegation's first grant.
-            if state.applied() >= delegation && state.is_recalled(delegation).is_none() {
+            let has_applied_first_grant = state.applied() >= delegation;
+            if has_applied_first_grant && RecallStatus::of(delegation, &state) == RecallStatus::Absent {
                 return Ok(());
             }
             drop(state);
@@ -151,8 +182,7 @@ impl Delegations {
     }
 
     /// Have the leader propose a holder's queued entries, and return the state of the holder's delegation afterwards.
-    /// `is_forwarded`: the request comes from another node, which takes this node for the leader.
-    pub async fn flush(&self, mut flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<DelegationStatus>> {
+    pub async fn flush(&self, mut flush: Flush, body: Bytes, sender: FlushSender) -> Tried<Box<DelegationStatus>> {
         // Without entries, the holder only asks about its delegation.
         if flush.entries.is_empty() {
             let state = self.replica.state();
@@ -164,18 +194,11 @@ impl Delegations {
         }
 
         // A request is forwarded only once.
-        if is_forwarded && !self.leader.is_leader() {
+        if sender == FlushSender::ForwardingNode && !self.leader.is_leader() {
             return Err(TryError::NotLeader { leader: None });
         }
         if self.is_stopping.load(Relaxed) {
-            for entry in &mut flush.entries {
-                if let QueuedStep::Grant(grant) = &mut entry.step {
-                    // A grant with a lifetime of 0 begins no delegation. Nor would a grant without inodes, but the
-                    // leader needs the list: the holder may be repeating a grant that has succeeded already, and the
-                    // leader's response must then describe the granted inodes.
-                    grant.lifetime_ns = 0;
-                }
-            }
+            disable_grants(&mut flush.entries);
         }
         let deadline = deadline(flush.wait_ms);
         self.leader.flush(flush, body, deadline, |flush, body| self.propose(flush, body)).await
@@ -204,11 +227,9 @@ impl Delegations {
             if let Err(refusal) = check_body(&command, &body) {
                 return Ok(Err(refusal));
             }
-            // A mount drops from its own cache what its commands touch. So it tells its node in `NameSession` to send
-            // no invalidations for the commands of its session from some sequence number on. Queued entries need no
-            // invalidations either. They get the highest sequence number, which that rule always covers.
-            let sequence = Sequence(u64::MAX);
-            requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
+            let request =
+                Request { session, sequence: QUEUED_SEQUENCE, first_outstanding, ..Request::sessionless(command) };
+            requests.push((request, body));
         }
 
         // A lack of space ends the session's delegation, if it has one. The response asks the holder to return its
@@ -230,5 +251,17 @@ impl Delegations {
         // The holder estimates the leader's clock from this reading, to give times to its queued changes.
         status.answered = Some(wall_clock());
         Ok(Ok(status.into()))
+    }
+}
+
+/// Give the grants among these entries a lifetime of 0, with which they begin no delegation.
+///
+/// Removing their inodes would do that too, but the leader needs the list: the holder may be repeating a grant that has
+/// succeeded already, and the leader's response must then describe the granted inodes.
+fn disable_grants(entries: &mut [Queued]) {
+    for entry in entries {
+        if let QueuedStep::Grant(grant) = &mut entry.step {
+            grant.lifetime_ns = 0;
+        }
     }
 }

@@ -35,6 +35,21 @@ const WRITABLE_TIME: Duration = Duration::from_secs(2);
 /// voters vote for no other node for `ELECTION_TIMEOUT_MAX`. Then the election starts, and the rest is a margin for it.
 const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
+/// How the leader makes sure that it still leads, before it gives out a read index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaderCheck {
+    /// It answers at once while it is *trusted*: its clock says that no other node can have been elected.
+    UnlessTrusted,
+    /// A majority confirms the leader in any case.
+    ByMajority,
+}
+
+/// Where the leader is.
+enum LeaderPlace {
+    ThisNode,
+    Remote(SocketAddr),
+}
+
 /// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
     /// Propose a command, unless it is *late*: `client_time`, the newest cluster time that its client knows, is too
@@ -45,9 +60,7 @@ pub(crate) trait Proposer: Clone + Send + Sync + 'static {
         body: Bytes,
         client_time: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
-    /// A read index. Normally a leader answers at once while it is *trusted*, that is, while its clock says that no
-    /// other node can have been elected. `confirmed`: do not rely on that, but have a majority confirm the leader.
-    fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
+    fn read_index(&self, check: LeaderCheck) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
     /// The leader, as far as this replica knows one.
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
     fn address(&self, node: NodeId) -> Option<SocketAddr>;
@@ -62,8 +75,11 @@ impl Proposer for Replica {
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send {
         self.propose_unless_late(request, body, client_time)
     }
-    async fn read_index(&self, confirmed: bool) -> Result<LogIndex, TryError> {
-        if confirmed { self.confirmed_index().await } else { Replica::read_index(self).await }
+    async fn read_index(&self, check: LeaderCheck) -> Result<LogIndex, TryError> {
+        match check {
+            LeaderCheck::UnlessTrusted => Replica::read_index(self).await,
+            LeaderCheck::ByMajority => self.confirmed_index().await,
+        }
     }
     fn leader(&self) -> watch::Receiver<Option<NodeId>> {
         Replica::leader(self)
@@ -110,10 +126,9 @@ impl<P: Proposer> LeaderClient<P> {
             () = &mut cut_off => return Err(TryError::NoMajority),
         };
 
-        let proposed = match self.remote_address(leader)? {
-            // This node leads.
-            None => Either::Left(self.replica.propose(request, body, client_time)),
-            Some(address) => {
+        let proposed = match self.locate(leader)? {
+            LeaderPlace::ThisNode => Either::Left(self.replica.propose(request, body, client_time)),
+            LeaderPlace::Remote(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::of(&body) };
                 Either::Right(self.propose_at(to, request, body, client_time, deadline))
             }
@@ -168,7 +183,7 @@ impl<P: Proposer> LeaderClient<P> {
         propose_here: impl FnOnce(Flush, Bytes) -> F,
     ) -> Tried<Box<DelegationStatus>> {
         let leader = self.wait_for_leader(deadline).await?;
-        let Some(address) = self.remote_address(leader)? else {
+        let LeaderPlace::Remote(address) = self.locate(leader)? else {
             return self.while_leader_is(leader, deadline, propose_here(flush, body)).await;
         };
         let to = Destination { address, node: Some(leader), lane: ConnectionKind::Queue };
@@ -177,15 +192,15 @@ impl<P: Proposer> LeaderClient<P> {
         self.delay_if_unreachable(leader, deadline, status).await
     }
 
-    /// A log index at or above that of every change that completed before this call. `confirmed`: a majority must
-    /// confirm that the leader still leads. After [`TryError::Unknown`], another try may succeed.
-    pub(crate) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+    /// A log index at or above that of every change that completed before this call. After [`TryError::Unknown`],
+    /// another try may succeed.
+    pub(crate) async fn read_index(&self, check: LeaderCheck, deadline: Instant) -> Result<LogIndex, TryError> {
         let leader = self.wait_for_leader(deadline).await?;
-        let requested = match self.remote_address(leader)? {
-            None => Either::Left(self.replica.read_index(confirmed)),
-            Some(address) => {
+        let requested = match self.locate(leader)? {
+            LeaderPlace::ThisNode => Either::Left(self.replica.read_index(check)),
+            LeaderPlace::Remote(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::Confirm };
-                Either::Right(self.read_index_at(to, confirmed, deadline))
+                Either::Right(self.read_index_at(to, check, deadline))
             }
         };
         let index = self.while_leader_is(leader, deadline, requested).await;
@@ -199,12 +214,16 @@ impl<P: Proposer> LeaderClient<P> {
     }
 
     /// Get a read index from a leader that is another node.
-    async fn read_index_at(&self, to: Destination, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+    async fn read_index_at(
+        &self,
+        to: Destination,
+        check: LeaderCheck,
+        deadline: Instant,
+    ) -> Result<LogIndex, TryError> {
         let wait_ms = wait_ms(deadline);
-        let (index, _) = if confirmed {
-            self.links.ask(to, ConfirmIndex { wait_ms }, Bytes::new(), deadline).await?
-        } else {
-            self.links.ask(to, ReadIndex { wait_ms }, Bytes::new(), deadline).await?
+        let (index, _) = match check {
+            LeaderCheck::UnlessTrusted => self.links.ask(to, ReadIndex { wait_ms }, Bytes::new(), deadline).await?,
+            LeaderCheck::ByMajority => self.links.ask(to, ConfirmIndex { wait_ms }, Bytes::new(), deadline).await?,
         };
         Ok(index)
     }
@@ -213,7 +232,7 @@ impl<P: Proposer> LeaderClient<P> {
     /// is unknown or does not answer.
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
-        let Ok(Some(address)) = self.remote_address(leader) else { return None };
+        let Ok(LeaderPlace::Remote(address)) = self.locate(leader) else { return None };
         let to = Destination { address, node: Some(leader), lane: ConnectionKind::Small };
         let deadline = deadline.min(Instant::now() + WRITABLE_TIME);
         self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
@@ -229,12 +248,11 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// The address of a node. `None`: the node is this one.
-    fn remote_address(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
-        if node == self.own {
-            Ok(None)
+    fn locate(&self, leader: NodeId) -> Result<LeaderPlace, TryError> {
+        if leader == self.own {
+            Ok(LeaderPlace::ThisNode)
         } else {
-            self.replica.address(node).map(Some).ok_or(Unavailable::Unreachable.into())
+            self.replica.address(leader).map(LeaderPlace::Remote).ok_or(Unavailable::Unreachable.into())
         }
     }
 

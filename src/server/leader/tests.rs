@@ -22,7 +22,7 @@ impl Proposer for ScriptedReplica {
     async fn propose(&self, _: fs::Request, _: Bytes, _: Option<ClusterTime>) -> Result<Outcome, TryError> {
         self.result.clone()
     }
-    async fn read_index(&self, _: bool) -> Result<LogIndex, TryError> {
+    async fn read_index(&self, _: LeaderCheck) -> Result<LogIndex, TryError> {
         self.result.clone().map(|_| LogIndex(1))
     }
     fn leader(&self) -> watch::Receiver<Option<NodeId>> {
@@ -159,8 +159,12 @@ async fn a_follower_reads_at_the_index_that_the_leader_confirms() {
     let acts = [TryError::NotLeader { leader: None }.into(), Response::Index(LogIndex(77))];
     let (address, leader, _guard) = Scripted::start(1, acts.map(Act::Respond)).await;
     let path = LeaderClient::new(identity(OWN), scripted_replica(Some(1), &[(1, address)]));
-    assert_eq!(path.read_index(false, Instant::now() + LONG).await, Err(TryError::Unknown));
-    assert_eq!(path.read_index(false, Instant::now() + LONG).await, Ok(LogIndex(77)));
+    assert_eq!(path.read_index(LeaderCheck::UnlessTrusted, Instant::now() + LONG).await, Err(TryError::Unknown));
+    assert_eq!(path.read_index(LeaderCheck::UnlessTrusted, Instant::now() + LONG).await, Ok(LogIndex(77)));
     assert!(leader.received.lock().iter().all(|(request, _)| matches!(request, Request::ReadIndex(_))));
-    assert_eq!(path.read_index(false, Instant::now() + SHORT).await, Err(TryError::Unknown), "the script has ended");
+    assert_eq!(
+        path.read_index(LeaderCheck::UnlessTrusted, Instant::now() + SHORT).await,
+        Err(TryError::Unknown),
+        "the script has ended"
+    );
 }

@@ -10,4 +10,4 @@ mod queries;
 mod reader;
 mod views;
 
-pub(crate) use reader::{ReadOptions, Reader};
+pub(crate) use reader::{ReadOptions, Reader, no_dependencies};

@@ -14,7 +14,7 @@
 
 use crate::delegations::Delegations;
 use crate::gate::ReadGate;
-use crate::leader::LeaderClient;
+use crate::leader::{LeaderCheck, LeaderClient};
 use futures_util::FutureExt;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::READ_INDEX_TIME;
@@ -43,13 +43,19 @@ pub(crate) struct ReadOptions {
     pub deadline: Instant,
 }
 
+/// The result of one look at a state.
+enum Evaluation<T> {
+    Done(T),
+    /// These delegations must end first.
+    Blocked(Vec<Blocked>),
+}
+
 impl Reader {
     pub(crate) fn new(replica: Replica, leader: Arc<LeaderClient<Replica>>) -> Reader {
         let gate_leader = leader.clone();
         let gate = ReadGate::new(move || {
             let leader = gate_leader.clone();
-            let confirmed = false;
-            async move { leader.read_index(confirmed, Instant::now() + READ_INDEX_TIME).await }.boxed()
+            async move { leader.read_index(LeaderCheck::UnlessTrusted, Instant::now() + READ_INDEX_TIME).await }.boxed()
         });
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
@@ -63,11 +69,12 @@ impl Reader {
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
         // Only a cluster with leases needs a special request for a confirmed index. Without leases, a majority confirms
         // every read index anyway, and the leader may run an earlier release that does not know that request.
-        let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
-        if confirmed || self.leader.is_leader() {
-            // Bypass the gate. It asks only for unconfirmed indexes. And on the leader, openraft combines the requests
-            // itself, so another queue in front of it would only add waiting.
-            self.leader.read_index(confirmed, deadline).await
+        if freshness == Freshness::Confirmed && self.replica.leases().is_enabled() {
+            return self.leader.read_index(LeaderCheck::ByMajority, deadline).await;
+        }
+        if self.leader.is_leader() {
+            // On the leader, openraft combines the requests itself, so the gate would only add waiting.
+            self.leader.read_index(LeaderCheck::UnlessTrusted, deadline).await
         } else {
             self.gate.pass(deadline).await
         }
@@ -108,13 +115,12 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // `Err` tells the loop below to recall these delegations, and to try again. The recall should begin at
-                // once, so the list depends on no object: a node with a lease would otherwise wait until the list is
-                // fresh. A stale list does no harm, because it never reaches the client.
-                return (Err(delegations), Some(Vec::new()));
+                // The recall should begin at once, so the list depends on no object: a node with a lease would
+                // otherwise wait until the list is fresh. A stale list does no harm: it never reaches the client.
+                return (Evaluation::Blocked(delegations), no_dependencies());
             }
             let (value, dependencies) = evaluate(state);
-            (Ok(value), dependencies)
+            (Evaluation::Done(value), dependencies)
         };
         loop {
             // Answer under this node's lease if possible. Otherwise get a state that is fresh enough, and answer from
@@ -131,9 +137,16 @@ impl Reader {
                 }
             };
             match value {
-                Ok(value) => return Ok(LocalAnswer { value, dependencies }),
-                Err(delegations) => Box::pin(self.delegations.recall_all(delegations, deadline)).await?,
+                Evaluation::Done(value) => return Ok(LocalAnswer { value, dependencies }),
+                Evaluation::Blocked(delegations) => {
+                    Box::pin(self.delegations.recall_all(delegations, deadline)).await?
+                }
             }
         }
     }
+}
+
+/// For [`Reader::with_state`], if no change can outdate the value. A node with a lease then answers at once.
+pub(crate) fn no_dependencies() -> Option<Vec<Object>> {
+    Some(Vec::new())
 }

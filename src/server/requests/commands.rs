@@ -10,6 +10,7 @@
 
 use super::parts::{Server, respond};
 use super::waiting::within;
+use crate::delegations::FlushSender;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use keelfs_base::timing::RECALL_TRY_TIME;
@@ -65,18 +66,23 @@ impl Server {
         if is_too_new() {
             return Ok(Err(Refusal::Unsupported));
         }
+        self.propose_and_await_recall(request, body, client_time, deadline).await
+    }
 
-        // A command that needs an inode which is delegated to another mount is refused. The refusal *recalls* the
-        // delegation: that mount is asked to give its inodes back. This node waits for the end of the delegation, and
-        // normally leaves the next try to the client.
-        //
+    /// Have the leader propose a command. If the command needs an inode that is delegated to another mount, it is
+    /// refused, which *recalls* the delegation: that mount is asked to give its inodes back. This node then waits for
+    /// the end of the delegation, and normally leaves the next try to the client, with [`TryError::Borrowed`].
+    async fn propose_and_await_recall(
+        &self,
+        mut request: fs::Request,
+        body: Bytes,
+        client_time: Option<ClusterTime>,
+        deadline: Instant,
+    ) -> Tried<Reply> {
         // Only a command for snapshots is proposed again here. Such a command needs a moment without any delegation,
-        // and mounts would get new delegations during the pause between the client's tries. For all other commands,
-        // `request_to_repeat` is `None`, so the loop runs once.
-        let request_to_repeat =
-            if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
-        let mut next_try = Some(request);
-        while let Some(request) = next_try {
+        // and mounts would get new delegations during the pause between the client's tries.
+        let snapshot_request = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
+        loop {
             // The try is given up if this node loses contact with the leader.
             let cut_off = self.until_leaderless();
             let outcome = self.inner.leader.propose(request, body.clone(), client_time, deadline, cut_off).await?;
@@ -84,11 +90,11 @@ impl Server {
 
             let until = deadline.min(Instant::now() + RECALL_TRY_TIME);
             let has_ended = self.inner.reader.delegations.wait_until_ended(blocked, until).await.is_ok();
-            next_try = if has_ended { request_to_repeat.clone() } else { None };
+            match &snapshot_request {
+                Some(again) if has_ended => request = again.clone(),
+                _ => return Err(TryError::Borrowed),
+            }
         }
-        // The command was not executed. The error is the same whether or not the delegation has ended by now: the
-        // client sends the command again, if its caller still waits.
-        Err(TryError::Borrowed)
     }
 
     /// Propose a command that another node has forwarded, or has made itself.
@@ -134,12 +140,12 @@ impl Server {
 
     /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.
     pub(super) async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
-        // The node that has forwarded a request has counted its bytes already.
-        let is_forwarded = from.is_some();
-        if !is_forwarded {
+        let sender = if from.is_some() { FlushSender::ForwardingNode } else { FlushSender::Holder };
+        // A forwarding node has counted the bytes already.
+        if sender == FlushSender::Holder {
             self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
         }
-        respond::<Flush>(self.flush(flush, body, is_forwarded).boxed().await)
+        respond::<Flush>(self.flush(flush, body, sender).boxed().await)
     }
 
     /// Pass the queued entries of a mount with write-behind on to the leader. Gives up when this node has lost contact
@@ -148,9 +154,9 @@ impl Server {
         &self,
         flush: Flush,
         body: Bytes,
-        is_forwarded: bool,
+        sender: FlushSender,
     ) -> Tried<Box<fs::DelegationStatus>> {
-        let flushed = self.inner.reader.delegations.flush(flush, body, is_forwarded);
+        let flushed = self.inner.reader.delegations.flush(flush, body, sender);
         self.unless_leaderless(Freshness::Linearizable, flushed).await
     }
 
@@ -179,10 +185,9 @@ pub(super) fn may_be_proposed(
     if request.command.is_for_nodes() || matches!(request.command, Command::Queued(_)) {
         return Err(Refusal::Invalid);
     }
-    // `OpenSession` must come without a session, and every other command with one.
-    let opens_session = matches!(request.command, Command::OpenSession { .. });
+    let needs_session = !matches!(request.command, Command::OpenSession { .. });
     let has_session = request.session != SessionId(0);
-    if opens_session == has_session {
+    if has_session != needs_session {
         return Err(Refusal::Invalid);
     }
     // When the leader refuses a command as late, it keeps the body for a while, and the client repeats the command

@@ -5,6 +5,7 @@
 
 use super::parts::{Server, respond};
 use super::waiting::{UNKNOWN_DEPENDENCIES, no_blockers};
+use crate::reading::no_dependencies;
 use keelfs_fs::State;
 use keelfs_protocol::*;
 use std::sync::Arc;
@@ -66,13 +67,15 @@ impl Server {
         // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
         // lease learns of commits at once.
         let applied_index = |state: &Arc<State>| {
-            // `with_state` wants the objects on which the value depends, and they decide how long it waits:
-            // * If this node has applied `after`, its index is new enough, because the watcher waits for the later
-            //   entries anyway. With no dependencies, a node with a lease answers at once.
-            // * Otherwise the index must cover all completed changes, or a valid `after` could seem to lie in the
-            //   future. With unknown dependencies, the node asks the leader for such an index, and waits to apply it.
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
-            let dependencies = if has_reached_after { Some(Vec::new()) } else { UNKNOWN_DEPENDENCIES };
+            let dependencies = if has_reached_after {
+                // This index is new enough, because the watcher waits for the later entries anyway.
+                no_dependencies()
+            } else {
+                // The index must cover all completed changes, or a valid `after` could seem to lie in the future. This
+                // makes the node ask the leader for such an index, and wait to apply it.
+                UNKNOWN_DEPENDENCIES
+            };
             (state.applied(), dependencies)
         };
         let newest = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, applied_index).await?;

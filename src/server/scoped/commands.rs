@@ -10,11 +10,10 @@
 
 use super::client::{NO_SESSION, ScopedClient};
 use super::orphans::no_orphans;
+use crate::delegations::FlushSender;
 use crate::requests::{UNKNOWN_DEPENDENCIES, no_blockers};
 use bytes::Bytes;
-use keelfs_fs::{
-    self as fs, Attributes, Command, FileKind, Ino, LogIndex, QueuedStep, Refusal, Reply, State, only_reads,
-};
+use keelfs_fs::{self as fs, Attributes, Command, FileKind, Ino, QueuedStep, Refusal, Reply, State, only_reads};
 use keelfs_protocol::*;
 use keelfs_raft::compute;
 use std::sync::Arc;
@@ -72,22 +71,15 @@ impl ScopedClient<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
-                // The client may create a file in its queue, delete the file, and keep it open, without any query
-                // about the file. To allow that orphan, the inode that a change has `made` is remembered as used now.
-                // The file's version is not known yet, and is recorded as 0. That suffices for a file that is deleted
-                // within the client's directory. For a file that is moved out first, the client must have seen the
-                // last version, so that orphan is refused.
                 QueuedStep::Changes(changes) => {
-                    for ino in changes.iter().filter_map(|change| change.made) {
-                        self.scoped.used.insert((self.certificate, ino), LogIndex(0));
+                    for created in changes.iter().filter_map(|change| change.made) {
+                        self.remember_queued_creation(created);
                     }
                 }
                 QueuedStep::Return => {}
             }
         }
-        // The entries come from the client itself, and not from another node.
-        let is_forwarded = false;
-        server.flush(flush, body, is_forwarded).await
+        server.flush(flush, body, FlushSender::Holder).await
     }
 
     /// The inode of the client's directory. If that directory does not exist, the result is 0: no inode has this

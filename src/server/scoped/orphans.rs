@@ -16,6 +16,12 @@
 use super::client::ScopedClient;
 use keelfs_fs::{Attributes, Ino, LogIndex};
 
+/// Recorded for a file whose version is not known yet. It is below all real versions.
+const NO_VERSION: LogIndex = LogIndex(0);
+/// Recorded for a file that the client has seen as deleted. The client may see all later versions too, because only
+/// those who have the file open can still change it.
+const ALL_VERSIONS: LogIndex = LogIndex(u64::MAX);
+
 impl ScopedClient<'_> {
     /// Whether this certificate has used the file, and has seen this version of it, or a later one. `Subtree` asks this
     /// before it allows an orphan, and passes the version 0 if any earlier use of the file suffices.
@@ -25,21 +31,22 @@ impl ScopedClient<'_> {
 
     /// Remember that the client has seen or written this version of a file.
     pub(super) fn remember(&self, Attributes { ino, nlink, version, .. }: &Attributes) {
-        // A client that has seen a file as deleted may also see all later versions, because only those who have the
-        // file open can still change it. So such a file is remembered with the highest possible version, for which
-        // `has_used` is always true.
-        const DELETED: LogIndex = LogIndex(u64::MAX);
         let key = (self.certificate, *ino);
-        let seen = if *nlink == 0 { DELETED } else { *version };
-
-        // Replies may come in another order than the changes were made, so an older version must not replace a later
-        // one. The exception is a recorded `DELETED`, which holds only while the file has no name. A file that was
-        // created without a name can get one later, and others may then move it out and change it. So if these
-        // attributes show a name, their real version replaces `DELETED`.
-        let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
-        if !knows_later_version {
-            self.scoped.used.insert(key, seen);
+        let seen = if *nlink == 0 { ALL_VERSIONS } else { *version };
+        match self.scoped.used.get(&key) {
+            // This holds only while the file has no name. A file that was created without a name can get one later, and
+            // others may then move it out and change it.
+            Some(ALL_VERSIONS) => self.scoped.used.insert(key, seen),
+            // Replies may come in another order than the changes were made.
+            Some(known) if known > seen => {}
+            Some(_) | None => self.scoped.used.insert(key, seen),
         }
+    }
+
+    /// Remember a file that the client has created with write-behind. The client may delete the file and keep it open,
+    /// without any query about it. This record allows that orphan, unless the file is first moved out of the directory.
+    pub(super) fn remember_queued_creation(&self, ino: Ino) {
+        self.scoped.used.insert((self.certificate, ino), NO_VERSION);
     }
 }
 
