@@ -3,7 +3,6 @@
 //! Each request gets a [`Call`], and the other files of this folder add the operations as its methods. The methods here
 //! send their queries and commands, and turn the proxy's failures into error numbers.
 
-use super::fencing::Through;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::files::handles::Handles;
 use crate::kernel_cache::inodes::KernelInodes;
@@ -26,6 +25,13 @@ pub struct Call {
     pub tid: u32,
     pub arrived: Instant,
     pub deadline: Instant,
+}
+
+/// Whether a caller makes its change through an open file.
+#[derive(Clone, Copy)]
+pub(in crate::operations) enum Through {
+    Handle { ino: Ino, handle: u64 },
+    NoHandle,
 }
 
 impl Call {

@@ -21,19 +21,12 @@ use crate::callers::lineage::Lineage;
 use crate::fencing::holders::LocalHolder;
 use crate::fencing::losses::IDENTIFY_TIME;
 use crate::mounted::Mounted;
-use crate::operations::call::Call;
+use crate::operations::call::{Call, Through};
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{Command, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::Failure;
 use std::time::Instant;
-
-/// Whether a caller makes its change through an open file.
-#[derive(Clone, Copy)]
-pub(in crate::operations) enum Through {
-    Handle { ino: Ino, handle: u64 },
-    NoHandle,
-}
 
 /// The session in which a caller may make a change.
 #[derive(Clone, Copy)]

@@ -25,5 +25,5 @@ mod lost_changes;
 mod pages;
 mod release;
 
-pub(super) use changes::{Permit, Through};
+pub(super) use changes::Permit;
 pub(super) use pages::PagesError;

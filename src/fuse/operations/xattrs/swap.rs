@@ -8,8 +8,8 @@
 
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::files::staged::ContentKey;
-use crate::operations::call::Call;
-use crate::operations::fencing::{Permit, Through};
+use crate::operations::call::{Call, Through};
+use crate::operations::fencing::Permit;
 use fuser::Errno;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::syntax::StagedCas;
