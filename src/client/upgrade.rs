@@ -3,9 +3,9 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};
+use crate::fs::syntax::FORMAT_HOLD_ATTRIBUTE;
 use crate::fs::{FORMAT, Ino};
 use crate::proxy::ask;
-use crate::raft::FORMAT_HOLD_ATTRIBUTE;
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 

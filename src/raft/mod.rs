@@ -57,7 +57,7 @@ pub use base::clock::wall as wall_clock;
 pub use base::errors::ReplicaFailure;
 pub use base::history::History;
 #[doc(hidden)]
-pub use base::hold::{FORMAT_HOLD_ATTRIBUTE, is_format_held};
+pub use base::hold::is_format_held;
 pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use base::settings::{Timing, Tuning};

@@ -38,6 +38,10 @@ use serde::Deserialize;
 #[doc(hidden)]
 pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 
+/// While the root has this attribute, the leader does not raise the format. `raft::base::hold` explains the name.
+#[doc(hidden)]
+pub const FORMAT_HOLD_ATTRIBUTE: &str = "trusted.keelfs.nightly.:format-hold";
+
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Virtual {

@@ -34,7 +34,7 @@ async fn the_format_rises_when_all_nodes_read_it() {
 async fn a_held_format_stays_through_restarts_and_rises_after_its_release() {
     let mut cluster = Cluster::start_upgraded(3).await;
     let before = cluster.replica(1).state().format();
-    let name = Bytes::from(crate::FORMAT_HOLD_ATTRIBUTE);
+    let name = Bytes::from(keelfs_fs::syntax::FORMAT_HOLD_ATTRIBUTE);
     let hold = Command::SetXattr { ino: Ino::ROOT, name: name.clone(), value: Bytes::new(), mode: XattrMode::Any };
     cluster.propose(hold, Bytes::new()).await.unwrap();
     cluster.leader().await.raise_format().await.unwrap();
@@ -61,5 +61,5 @@ async fn a_held_format_stays_through_restarts_and_rises_after_its_release() {
 
 #[test]
 fn the_hold_is_named_like_the_records_of_nightly_backups() {
-    assert!(crate::FORMAT_HOLD_ATTRIBUTE.starts_with(keelfs_fs::syntax::NIGHTLY_RECORD_PREFIX));
+    assert!(keelfs_fs::syntax::FORMAT_HOLD_ATTRIBUTE.starts_with(keelfs_fs::syntax::NIGHTLY_RECORD_PREFIX));
 }

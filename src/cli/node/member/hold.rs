@@ -4,13 +4,13 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
+use crate::fs::syntax::FORMAT_HOLD_ATTRIBUTE;
 use crate::fs::{Command, Ino, Refusal, XattrMode};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::monitor::health::{self, NodeReport};
 use crate::net::Keys;
 use crate::proxy::Failure;
-use crate::raft::FORMAT_HOLD_ATTRIBUTE;
 use bytes::Bytes;
 use serde_json::json;
 
