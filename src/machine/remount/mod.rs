@@ -89,7 +89,7 @@ async fn wait_for_turn(without_turn: WithoutTurn, show_step: &dyn Fn(&str)) -> E
     match without_turn {
         WithoutTurn::Wait(limit) => turn::wait(limit, show_step).await.map(Some).map_err(|obstacle| {
             let risk = format!("the restart of the node could pause all machines, because {obstacle}");
-            ExitError::failed(format!("{risk}. To accept the pause, use --force"))
+            ExitError::failed(format!("{risk}. {}", obstacle.advice("To accept the pause, use --force")))
         }),
         WithoutTurn::Force => {
             let tried = turn::wait(Duration::ZERO, show_step).await;

@@ -88,7 +88,12 @@ pub async fn wait(limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permissio
 async fn try_once() -> Result<Permission, Obstacle> {
     let Some(node) = running_node()? else { return Ok(Permission::Exempt(Exemption::NoNode)) };
     let remote = cluster()?;
-    if let Some(exemption) = rule::exemption(&remote.roster().await?, node) {
+    let roster = remote.roster().await?;
+    if let Some(exemption) = rule::exemption(&roster, node) {
+        // With one or two voters, a node that does not come back takes the cluster with it.
+        if matches!(exemption, Exemption::AlwaysNeeded(_)) {
+            rule::check_can_start(&remote.reports(&roster).await, node)?;
+        }
         return Ok(Permission::Exempt(exemption));
     }
 

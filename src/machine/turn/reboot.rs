@@ -35,7 +35,8 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
     let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
         let why = format!("this machine has not got its turn, because {obstacle}. Nothing was changed");
-        ExitError::new(Exit::Unavailable, format!("{why}. To reboot anyway, run `systemctl reboot`"))
+        let advice = obstacle.advice("To reboot anyway, run `systemctl reboot`");
+        ExitError::new(Exit::Unavailable, format!("{why}. {advice}"))
     })?;
     let announcement = Announcement::open().await;
 

@@ -23,9 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Waits up to `limit` for the turn, and restarts the node if it runs.
 pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
     let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
-        let why =
-            format!("the node keeps running the previous program, because {obstacle}. Later, {TO_RESTART_IN_TURN}");
-        ExitError::new(Exit::Unavailable, why)
+        let why = format!("the node keeps running the previous program, because {obstacle}");
+        let later = format!("Later, {TO_RESTART_IN_TURN}");
+        ExitError::new(Exit::Unavailable, format!("{why}. {}", obstacle.advice(&later)))
     })?;
     if matches!(permission, Permission::Exempt(Exemption::NoNode)) {
         return Ok(());

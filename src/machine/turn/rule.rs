@@ -81,9 +81,7 @@ pub fn check_majority(reports: &[NodeReport], roster: &Roster, node: NodeId) -> 
     if roster.changing {
         return Err(Obstacle::Unknown("the voters are changing".into()));
     }
-    if reports.iter().any(|report| report.id == node && report.data_missing.is_some()) {
-        return Err(Obstacle::MayNotStart(node));
-    }
+    check_can_start(reports, node)?;
 
     let mut readiness = Readiness::of(reports, roster);
     // Some faults show only in a node's metrics. So a node that has not sent them is not known to be ready.
@@ -98,12 +96,28 @@ pub fn check_majority(reports: &[NodeReport], roster: &Roster, node: NodeId) -> 
     Ok(())
 }
 
+/// Fails if this node lacks files that its next start needs. It may have the only copy of them, while it runs.
+pub fn check_can_start(reports: &[NodeReport], node: NodeId) -> Result<(), Obstacle> {
+    let lacks_files = reports.iter().any(|report| report.id == node && report.data_missing.is_some());
+    if lacks_files { Err(Obstacle::MayNotStart(node)) } else { Ok(()) }
+}
+
 /// `node 3 (keel3)`
 fn name(roster: &Roster, node: NodeId) -> String {
     let address = roster.nodes.get(&node).and_then(|entry| entry.member.address.parse::<NodeAddress>().ok());
     match address {
         Some(address) => format!("node {node} ({})", address.short()),
         None => format!("node {node}"),
+    }
+}
+
+impl Obstacle {
+    /// What to tell the user: `to_override`, unless a stop of the node could lose data.
+    pub fn advice<'a>(&self, to_override: &'a str) -> &'a str {
+        match self {
+            Obstacle::MayNotStart(_) => "Do not stop the node, which could lose data, and see `keelfs status`",
+            _ => to_override,
+        }
     }
 }
 
@@ -119,7 +133,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Taken(name) => write!(out, "the machine of {name} has the turn"),
             Obstacle::ShuttingDown(name) => write!(out, "the machine of {name} is shutting down"),
             Obstacle::Needed { node, faults } => write!(out, "the majority needs node {node}{faults}"),
-            Obstacle::MayNotStart(node) => write!(out, "node {node} may not start again: see `keelfs status`"),
+            Obstacle::MayNotStart(node) => write!(out, "node {node} lacks files, and may not start again"),
             Obstacle::Unknown(why) => write!(out, "this machine cannot tell whether a majority would stay: {why}"),
         }
     }

@@ -77,3 +77,8 @@ umount /srv/www /srv/by-hand
 keelfs umount /srv/shared
 soon says 'its mount at /srv/shared is down: it was unmounted; to mount again' keelfs status
 has_said 'needs attention'
+
+# The only node needs no turn, but it must not stop while it has the only copy of a deleted file.
+rm /var/lib/keelfs/log/*.seg
+soon refused 'may not start again' keelfs status --check
+refused 'may not start again. Do not stop the node' keelfs remount --timeout 0
