@@ -40,6 +40,8 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     })?;
     let announcement = Announcement::open().await;
 
+    // Say this before the order, because the shutdown may close the user's connection at once.
+    show_step("ordering the reboot");
     // The order cannot be taken back, so from here on neither Ctrl-C nor a logout may end the turn.
     let _interruption = Interruption::listen()?;
     // `output` itself fails if systemctl hangs. The order may have been accepted then, so the notices are left to expire.
