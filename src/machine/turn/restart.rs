@@ -1,13 +1,15 @@
 //! Restarts the node in this machine's turn. The package's script `postinst` does that after an upgrade.
 //!
-//! The machine keeps the turn until its node is ready again. So with five nodes too, only one node is down at a time.
+//! The machine keeps the turn until its node is ready again. So with five nodes too, the next node stops only after
+//! this one is back. If this node does not come back, the turn ends, and the others go on as beside any dead node.
 //!
 //! The program of the new package does the waiting, and needs nothing new from the nodes. So the turns also work
 //! while all nodes run an earlier release.
 
 use super::{Exemption, Permission, cluster};
+use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::host::manager::NODE_UNIT;
+use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::process::programs;
 use crate::monitor::health::TO_RESTART_IN_TURN;
 use crate::net::NodeId;
@@ -39,8 +41,12 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
 }
 
 async fn restart(permission: &Permission) -> ExitResult {
+    let former_process = manager::node_process().unwrap_or(None);
     // Unlike systemctl, this helper of Debian obeys an administrator who forbids restarts by `policy-rc.d`.
     programs::run(Command::new("deb-systemd-invoke").args(["try-restart", NODE_UNIT]), READY_TIMEOUT)?;
+    if former_process.is_some() && manager::node_process().unwrap_or(None) == former_process {
+        warn("the node keeps running the previous program, because policy-rc.d forbids its restart");
+    }
     match permission {
         Permission::Turn { node, .. } => wait_until_ready(*node).await,
         Permission::Exempt(_) => Ok(()),

@@ -10,6 +10,7 @@ use crate::machine::process::children::{Daemon, Service};
 use crate::machine::settings::Settings;
 use crate::machine::settings::local::{Local, NODES};
 use crate::machine::settings::{SETTINGS, remedy};
+use crate::monitor::health::TO_RESTART_IN_TURN;
 use crate::net::{Keys, Role};
 use crate::node::DataDirectory;
 use rustix::time::{ClockId, clock_gettime};
@@ -82,7 +83,7 @@ fn check_unit(data: &Path) -> ExitResult<Finding> {
         CHECK.bad("the node runs, but will not start at the next boot", "run `systemctl enable keelfs`")
     } else if Daemon::open(pid, &Service::AnyNode).is_some_and(|node| node.is_outdated()) {
         // The executable file was replaced while the node ran, as in an upgrade.
-        CHECK.bad("the node runs another program than the installed one", RESTART)
+        CHECK.bad("the node runs another program than the installed one", TO_RESTART_IN_TURN)
     } else if are_settings_newer(&manager::node_property("ExecMainStartTimestampMonotonic")?) {
         CHECK.bad(format!("{SETTINGS} has changed since the node has started"), RESTART)
     } else {
