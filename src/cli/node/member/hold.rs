@@ -28,7 +28,9 @@ pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
     let format = health::format(&reports).ok_or_else(unknown)?;
     check_obeyed(&reports, format)?;
     output.show(&json!({ "format": format, "held": true }), || {
-        format!("the format is held at {format}, until `keelfs member release-format`")
+        // The format may have risen already, and then the hold has come too late for the release that the owner means.
+        let releases = format!("nodes can return only to a release that knows format {format}: see docs/upgrades.md");
+        format!("the format is held at {format}, until `keelfs member release-format`\n{releases}")
     })
 }
 
