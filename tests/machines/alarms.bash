@@ -170,7 +170,7 @@ upgrade_watched() {
         'while sleep 5; do cp -r /etc/apt copy; rm -r copy; sqlite3 db "create table if not exists t(a); insert into t values(1)"; done'
 }
 
-# Stands for ssh in the loop of the manual. A container does not boot by itself, so that happens while the next command waits.
+# Stands for ssh in a loop of reboots. A container does not boot by itself, so that happens while the next command waits.
 ssh_with_reboots() {
     local waiter
     if [ "${*:2}" = 'systemctl reboot' ]; then
@@ -191,20 +191,30 @@ ssh_with_reboots() {
     wait $waiter || violation "the wait on $1 has failed"
 }
 
+# The loop that the manual of 0.10.0 gives, which must keep working.
 reboot_all_nodes() {
-    local commands
-    commands=$(manual_example operating Rebooting bash)
-    eval "${commands//ssh/ssh_with_reboots}"
+    local host
+    for host in "${cluster_nodes[@]}"; do
+        ssh_with_reboots "$host" keelfs status --wait
+        ssh_with_reboots "$host" systemctl reboot
+        sleep 10
+    done
+    ssh_with_reboots keel1 keelfs status --wait
     on web systemctl is-active --quiet user-of-files || violation "the program on web has seen an error"
 }
 
 # expect_silence MINUTES: since the recipes were pasted.
 expect_silence() {
     sleep $((watched_since + 60 * $1 - SECONDS))
+    on web systemctl is-active --quiet user-of-files || violation "the program on web has seen an error"
+    check_silence
+}
+
+check_silence() {
     if grep . push ./*/mail; then
         violation "the owner was disturbed"
     fi
-    on web systemctl is-active --quiet user-of-files || violation "the program on web has seen an error"
+    await "a ping arrives" test -s ping
     echo "$(wc -l <ping) pings"
     if is_switch_silent || awk -v limit=$alarm_seconds 'NR > 1 && $1 - last >= limit { print } { last = $1 }' ping | grep .; then
         violation "the dead man's switch has raised its alarm"

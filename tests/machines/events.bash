@@ -25,7 +25,7 @@ set_up() {
         create_volumes
     } >installation
     for machine in "${machines[@]}"; do
-        install_services "$machine"
+        install_services "$machine" logger reader database saver
     done
     has_apps=yes
     if [ -n "$EARLIER_PACKAGE" ]; then

@@ -47,8 +47,9 @@ create_volumes() {
     on keel1 sync /srv/shared
 }
 
+# install_services MACHINE SERVICE…
 install_services() {
-    local disk=/run/$1/disk role=node
+    local disk=/run/$1/disk role=node services=("${@:2}")
     if [ "$1" = web ]; then
         role=client
     fi
@@ -64,7 +65,7 @@ install_services() {
     if [ "$1" = keel2 ]; then
         sed -i s/_netdev,// "$disk/etc/fstab"
     fi
-    on "$1" systemctl --quiet enable --now app-{logger,reader,database,saver}
+    on "$1" systemctl --quiet enable --now "${services[@]/#/app-}"
 }
 
 # manual_example PAGE HEADING LANGUAGE [NUMBER]: prints that code block of the section.

@@ -36,6 +36,8 @@ source "$here/nightly.bash"
 source "$here/stack.bash"
 # shellcheck source=tests/machines/alarms.bash
 source "$here/alarms.bash"
+# shellcheck source=tests/machines/turns.bash
+source "$here/turns.bash"
 
 cd "$RECORDS"
 mapfile -t events <events
