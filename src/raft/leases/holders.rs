@@ -1,8 +1,9 @@
 //! The nodes to which this leader has given a lease.
 //!
-//! An entry may be shown to anybody only when every holder of a lease has heard it, or the holder's lease has ended.
-//! For example, entry 42 is committed, and node 3 has reported only entry 41. Entry 42 then waits for node 3, which is
-//! *late*.
+//! A node with a lease, a *holder*, answers reads by itself. So a committed entry must stay invisible until each holder
+//! has *heard* it, or has no lease any more. A holder has heard an entry when it has reported that neither it nor its
+//! clients still use the answers that the entry outdates. For example, entry 42 is committed, and node 3 has reported
+//! only entry 41. Entry 42 then waits for node 3, which is *late*.
 //!
 //! A node that cannot keep up must not delay changes for long. So its lease is not extended while it stays late, and
 //! after that lease has ended, the node gets no new one until it has caught up.
@@ -49,8 +50,11 @@ impl Holders {
     pub fn renew(&mut self, id: HolderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
         self.remove_ended(log_end, now);
 
-        // A node in `behind` must catch up between two of its requests, because each refusal moves the entry that it
-        // must hear to the end of the log. A run that has a lease is not refused: the late one was another run.
+        // A node in `behind` is refused until it has heard the entry that is noted there. Each refusal notes the
+        // present end of the log, so the node must catch up between two of its requests.
+        //
+        // `behind` is by node, not by run. If the asking run has a lease, the note is about another run of the node,
+        // and so is ignored.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
         let has_lease = self.holders.contains_key(&id);

@@ -6,9 +6,10 @@
 //!
 //! Entries must reach openraft in the order of their arrival. All other messages are handled in any order.
 //!
-//! A leader answers reads by itself while it is *trusted*: while no other node can be elected. It takes each response
-//! to its entries, heartbeats and Raft snapshots as a promise that the responding node elects no other leader for a
-//! fixed time. So this node renews that promise in [`Trust`](crate::leases::Trust) before it responds.
+//! A response to the leader's entries, heartbeats or Raft snapshots is also a promise: this node elects no other leader
+//! for a fixed time. The node records that promise in [`Trust`](crate::leases::Trust) before it responds. While the
+//! promises of a majority last, no other node can be elected. The leader is then *trusted*, and answers reads by
+//! itself.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -46,6 +47,8 @@ const MAY_NOT_VOTE_YET: &str = "this node does not vote yet: another leader may 
 impl Replica {
     /// Respond to a Raft message of a peer. Must be called in the order in which the messages of a connection arrive.
     /// Raft's messages are those whose kind is below 64.
+    ///
+    /// The future is boxed, and the function is never inlined, so that calling crates do not compile the future again.
     #[inline(never)]
     pub fn handle(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
         let replica = self.clone();
@@ -229,8 +232,9 @@ impl Replica {
             // The space stays reserved until the entries are durable.
             let _reservation = reservation;
             let result = result.await?;
-            // A node with a lease must report which entries it has heard. The response carries that, and saves a
-            // request.
+            // A node with a lease answers reads by itself. So the leader shows a change only when that node has *heard*
+            // the entry: the node and its clients no longer use the answers that the entry outdates. The response
+            // reports which entries this node has heard, which saves a separate request.
             let lease_report = if result.is_ok() { parts.leases.carried_report() } else { None };
             Ok(messages::with_report(appended(result.into(), disks.report()), lease_report))
         }

@@ -40,8 +40,9 @@ pub(super) async fn create_parts(
     let log_failure = failure.clone();
     log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
 
-    // The peers are created before the Raft snapshot is loaded, because a damaged one is fetched from a peer. They need
-    // the admission, which checks in each handshake that the other node's disk was not emptied, and is no old copy.
+    // `peers`, the connections to the other nodes, must exist before the Raft snapshot is loaded, because a damaged
+    // snapshot is fetched from a peer. The connections in turn need `admission`, which checks in each handshake that
+    // the other node's disk was not emptied, and is no old copy.
     let admission = Arc::<AdmissionControl>::default();
     // All parts share this handle for openraft's metrics. It is connected to openraft later, when that has started.
     let metrics = admission.metrics.clone();

@@ -54,8 +54,8 @@ pub fn serve(log: &Log, published: &Published, range: Range<u64>) -> io::Result<
 
 /// Fetch copies for a gap in the log, from the peer that has most of them. The result may be incomplete, or empty.
 ///
-/// `range` ends one entry after the gap: if the entries 7 and 8 are unreadable, it includes entry 9. The log only
-/// compares the copy of entry 9 with its own, so a result without that copy is complete too.
+/// `range` includes the first entry after the gap: if the entries 7 and 8 are unreadable, it is `7..10`. The log has
+/// entry 9 intact, and uses its copy only for a comparison. So a result without that copy is complete too.
 ///
 /// The log is not open yet, and it contains the membership. So the caller passes the `members` that the node remembers
 /// elsewhere. This blocks, and must be called within a runtime, on a thread that may block.

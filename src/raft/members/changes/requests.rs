@@ -1,9 +1,13 @@
 //! The checks of the changes that an operator requests: to add, move, promote or remove members.
 //!
 //! openraft would begin even a change that leaves the cluster without a working majority, so the leader checks each
-//! request first ([`super`]). A new node is a *learner*, which receives the log and does not vote. Its *target role*,
-//! `becomes`, says what it is once it has caught up: still a learner, a voter, or a voter `Instead` of another member.
-//! *Witnesses* vote, but free old bodies. So the other voters, the *data nodes*, must outnumber them.
+//! request first ([`super`]).
+//!
+//! A new node begins as a *learner*, which receives the log and does not vote. Its *target role*, `becomes`, says what
+//! happens once it has caught up: it stays a learner, becomes a voter, or becomes a voter `Instead` of another member.
+//!
+//! A *witness* is a voter that keeps only recent file data. The other voters, the *data nodes*, keep all data, and must
+//! outnumber the witnesses.
 //!
 //! Each method `may_…` checks one kind of request, with the help of the methods `must_…`. A check changes nothing. A
 //! text such as "moving node 3" that is passed to a check names the change in the message of a refusal.

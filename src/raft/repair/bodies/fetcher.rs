@@ -57,8 +57,8 @@ impl Fetcher {
     /// * `retention` tells a witness its *horizon*, the index up to which it needs no bodies.
     /// * `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
     ///
-    /// If no node can send one of the bodies, this fails, but fetches the other bodies first. So one damaged file does
-    /// not leave the other files with a copy less.
+    /// If no node can send one of the bodies, this fails, but fetches the other bodies first. Otherwise one damaged
+    /// file would keep this node from storing its copies of the other files.
     pub async fn fetch_missing(
         &mut self,
         state: &State,

@@ -1,9 +1,12 @@
 //! Lets the leader recognize a late request even in an idle cluster.
 //!
 //! A command that the network has delayed must not take effect long after it was sent: its client may have lost a lock
-//! meanwhile. So each request carries the newest cluster time that its client knows. The leader refuses the request as
-//! *late* if that time is too old, or precedes the last *barrier*, a moment at which some client lost a lock
-//! ([`crate::base::barrier`]). A *tick* is an entry that only advances the cluster time.
+//! meanwhile. So each request carries the newest time that its client knows. That is a *cluster time*, the time with
+//! which the leader stamps each log entry. The leader refuses the request as *late* if that time is too old, or
+//! precedes the last moment at which some client lost a lock ([`crate::base::barrier`]).
+//!
+//! An idle cluster has no new entries, so its time stands still, and no request looks old. The leader then proposes a
+//! *tick*, an entry that only advances the cluster time.
 
 use crate::base::types::LeaderId;
 use crate::replica::Replica;
@@ -16,8 +19,8 @@ use std::time::{Duration, Instant};
 impl Replica {
     /// If the cluster is idle and `client_time` is too old, propose a tick, so that the request is found to be late.
     ///
-    /// Clients learn only the cluster time of the state, so the check for lateness compares `client_time` with that
-    /// time. But only entries advance it. In an idle cluster, this could happen:
+    /// The check for lateness compares `client_time` with the time of the last applied entry, because clients learn no
+    /// other time. Without the tick, this could happen:
     ///
     /// 1. The last entry has the time 100 s, and a client sends a request with the `client_time` 100 s.
     /// 2. The network delays the request for a minute. The time of the state is still 100 s.

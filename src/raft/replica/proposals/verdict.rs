@@ -14,10 +14,10 @@ impl Replica {
     pub(super) fn with_verdict(&self, mut request: Request) -> Request {
         let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };
-        // A snapshot needs a moment in which no mount has a delegation for write-behind. If delegations block the
-        // snapshot, the node recalls them and proposes the same request again. The mounts that held the delegations
-        // pause until that second proposal. Computing a verdict can take long and would prolong their pause, so the
-        // second proposal, which has the same session and sequence number, reuses the verdict of the first.
+        // A repeated proposal, with the same session and sequence number, reuses its first verdict, so that mounts do
+        // not have to wait for another one. A snapshot must not miss the changes that mounts with write-behind have
+        // queued. If such mounts block the first proposal, the node makes them send their changes and pause, and then
+        // proposes the request again. Computing a verdict can take long, and would prolong that pause.
         let last = self.last_verdict.lock().clone();
         match last {
             Some(last) if last.session == session && last.sequence == sequence => *command = last.command,

@@ -45,6 +45,8 @@ pub enum Rewriting {
 
 impl Replica {
     /// Defragment files whenever this node leads. Runs until it is dropped.
+    ///
+    /// The future is boxed, and the function is never inlined, so that calling crates do not compile the future again.
     #[inline(never)]
     pub fn defragment_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
         Box::pin(async move {

@@ -1,8 +1,8 @@
-//! Looks for what is worth a rewrite.
+//! Finds the parts of files that the leader should [defragment](super).
 //!
-//! To [defragment](super) a file, the leader *rewrites* a range of it: it proposes the same data again, as one body. A
-//! *scan* measures the room on disks and in memory, and updates the *tracker*, the list of the fragmented *windows*
-//! (parts of files of about one mebibyte).
+//! The leader defragments a range by a *rewrite*: it proposes the same data again, as the body of one log entry. To
+//! find such ranges, it *scans* the files from time to time. A scan updates the `tracker`, which lists the fragmented
+//! parts of files. It also measures the free disk space and memory.
 //!
 //! If a disk is short of space ([`ROOM_BYTES`]), the scan also plans an *evacuation*: rewrites that empty bodies. For
 //! example, files use only 4 KiB of a body of 1 MiB. A rewrite of these 4 KiB lets the log free the whole body.
@@ -23,8 +23,8 @@ const EVACUATION_BYTES_MIN: u64 = 4 << 20;
 const EVACUATION_BYTES_MAX: u64 = 256 << 20;
 /// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
-/// Snapshots of the tree keep the extents that a rewrite replaces, which takes memory. The memory that is left for this
-/// is counted again after so long.
+/// How often the memory that is left for snapshots of the tree is counted. Rewrites use up that memory, because the
+/// snapshots keep the extents that a rewrite replaces.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Rewriter<'_> {
@@ -33,9 +33,9 @@ impl Rewriter<'_> {
     pub(super) fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
-        // A scan depends on two indexes: the applied entry, and `idle_after`, by which it tells the files that are no
-        // longer written. If both are as at the last scan, another scan would find nothing new. But while a disk is
-        // short of space, scans go on: space may have been freed, or the next evacuation may have become due.
+        // Another scan would find nothing new if no entry was applied since the last scan, and no further file has
+        // become idle. A file is idle if it was not written after the entry `idle_after`. But while a disk is short of
+        // space, scans go on: space may have been freed, or the next evacuation may have become due.
         let has_nothing_new = current == self.scanned && self.has_space;
         if began < self.next_scan || has_nothing_new {
             return Vec::new();
