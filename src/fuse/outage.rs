@@ -5,10 +5,11 @@
 //! the directory above the mount point. So the mount remembers the capacity, and the attributes of its root. During an
 //! outage, [`operations::waiting`](crate::operations::waiting) replies with these *last known* answers.
 //!
-//! The kernel also uses the last known attributes of the root to check whether a thread may enter the root, although
-//! the permissions may have changed. So a thread that gets these attributes is marked as *unchecked* in that directory.
-//! The thread's next lookup or listing there waits for the majority, and the mount then checks the permissions again.
-//! The same holds for the root of a bind mount, which can be any directory of the tree.
+//! A last known answer must not give a thread access that it has lost since. But the kernel uses the root's attributes
+//! to check whether a thread may enter the root, and the permissions in them may be outdated. So a thread that gets
+//! these attributes is marked as *unchecked* in that directory. The thread's next lookup or listing there waits for the
+//! majority, and the mount then checks the permissions again. The root of a bind mount, which can be any directory of
+//! the tree, is treated in the same way.
 
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;

@@ -5,9 +5,10 @@
 //! request from the kernel, blocks until the request fits. The other is on the bytes that reads are fetching. A read
 //! waits for that one in its own task, and so does not block the event loop.
 //!
-//! With the mount option `notify`, a child of the mount, the *replay process*, repeats the changes of other mounts as
-//! system calls, so that the kernel raises inotify events. Its requests must change nothing. But the kernel must let
-//! them through even on a read-only mount, so there the adapter has to refuse the changes of other programs itself.
+//! The kernel usually enforces a read-only mount, but with the mount option `notify` the adapter must help. A child of
+//! the mount, the *replay process*, then raises inotify events by repeating the changes of other mounts as system
+//! calls. These calls change nothing, but the kernel would refuse them on a read-only file system. So the file system
+//! stays writable for the kernel, and the adapter refuses the changes of other programs.
 
 use super::shared::Adapter;
 use crate::abi::waiting;

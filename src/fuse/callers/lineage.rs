@@ -7,8 +7,9 @@
 use super::process::{Process, Ticks};
 use keelfs_base::proc;
 
-/// `keelfs lock` runs a command while it holds a lock. The command's parent is a further process with this name, the
-/// *guard*. The guard is not named `keelfs`, so that `pkill keelfs` leaves it running.
+/// The process name of a *guard*. `keelfs lock` runs a command while it holds a lock. The guard is the parent process
+/// of that command, and kills the command if the lock is lost. The guard is not named `keelfs`, so that `pkill keelfs`
+/// leaves it running.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
 /// When the lock is lost, the guard renames itself to this name, and then kills the command. Both happen before another
 /// holder can get the lock. The name tells the mounts of the machine about the loss: a mount can read the name of a
@@ -82,8 +83,8 @@ impl Lineage {
         guards.any(|guard| match GuardState::read(guard) {
             GuardState::Guarding => false,
             GuardState::LockLost => true,
-            // A killed guard no longer protects the lock. A guard ends normally only after all other processes with its
-            // SID (the id that setsid(2) assigns). So it was killed if the caller still runs with that SID.
+            // A killed guard no longer protects the lock. A guard ends normally only when no other process has its SID
+            // (the id that setsid(2) assigns). So the guard was killed if the caller still runs with that SID.
             GuardState::Ended => present_sid(caller) == Some(guard.sid),
         })
     }

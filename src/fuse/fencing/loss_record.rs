@@ -1,7 +1,9 @@
-//! The record of a mount's *losses*: the moments at which changes in its queue of write-behind were lost.
+//! Records which programs have lost changes, so that the mount can make their later calls fail.
 //!
-//! The record also lists the *writers*: the programs that have changes in the queue now. A program, such as a login or
-//! a service, is identified by the *SIDs* of its processes, which are the ids that setsid(2) assigns.
+//! With write-behind, a mount confirms a change at once, and queues it for the cluster. A *loss* is a moment at which
+//! such queued changes were lost. Besides the losses, the record lists the *writers*: the programs that have changes in
+//! the queue now. A program, such as a login or a service, is identified by the *SIDs* of its processes, which are the
+//! ids that setsid(2) assigns.
 //!
 //! The mount stores the record in a small local file, its [queue marker](super::queue_marker). If the mount is killed,
 //! the next mount reads the record, and counts the kill as one more loss for those writers. [`losses`](super::losses)

@@ -1,9 +1,9 @@
 //! Recognizes the zeros with which the kernel has overwritten an append in a cached page.
 //!
 //! When a program has stored to a mapped page, the kernel later sends the whole page to the mount, as a *write-back*.
-//! Old bytes in that page could undo a `write(2)`. So the [overlay](super) *remembers* recent writes, and lays them
-//! over the page, unless a *page read* has filled the page with data that already included them. This file deals with a
-//! page that has got the written bytes, and then loses them again.
+//! Old bytes in that page could undo a `write(2)`. So the [overlay](super) remembers recent writes, and copies their
+//! bytes into the write-back. It normally stops doing so once the kernel has read the written bytes into the page, in a
+//! *page read*. This file handles the exception: a page that has got the written bytes, and then loses them again.
 //!
 //! The kernel zeroes the part of a page after the end of the file when it writes the page back, and when it learns a
 //! new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c, `fuse_change_attributes_i` in
@@ -11,7 +11,7 @@
 //!
 //! 1. An append grows the file from 5 to 8 bytes. The kernel has not processed the reply yet, so its size is still 5.
 //! 2. A mapping reads the page, which gets all 8 bytes, and stores to it. The page read has included the append, so the
-//!    overlay would see no need to lay the append over this page.
+//!    overlay would see no need to copy the append into the write-back.
 //! 3. The kernel zeroes the three bytes after its size of 5, and the write-back brings those zeros to the mount.
 //!
 //! The mount recognizes such a page: it ends in zeros, which begin where a remembered write extended the file. The

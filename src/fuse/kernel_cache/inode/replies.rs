@@ -1,9 +1,10 @@
-//! The replies about an inode that are in flight: their threads may not have processed them yet.
+//! Tracks the replies about one inode that are *in flight*: the mount has sent them, but their threads may not have
+//! processed them yet. The mount needs this to keep one reply from making the kernel discard another.
 //!
-//! The kernel keeps a *copy* of each inode's attributes. A reply updates the copy only when its thread next runs. And
-//! the kernel *discards* most kinds of replies if anything else has updated the copy since the request began: another
-//! reply, or a *notification*, which the mount sends without a request. So before the mount replies, it must know what
-//! else is in flight. Notifications are recorded here as if they were replies.
+//! The kernel keeps a copy of each inode's attributes, and a reply updates the copy only when its thread next runs. The
+//! kernel discards most kinds of replies if anything else has updated the copy since the request began. For example, it
+//! discards the attributes in the reply to `stat` if another thread has processed the reply to a `write` meanwhile. A
+//! *notification*, which the mount sends without a request, has the same effect, and is recorded here like a reply.
 //!
 //! A discard matters most if the reply has a new mode, owner or link count, or a smaller size. No notification can put
 //! these values into the copy, so the kernel *needs* such a reply.
@@ -35,11 +36,11 @@ pub struct Replies {
     /// replies in flight, so the mount delays a reply that the kernel needs until they are processed.
     pub(super) invalidating: Unprocessed,
     /// The notifications that end the caching of attributes. They too make the kernel discard the replies in flight.
-    /// The mount delays no reply for them. It only refrains from concluding that the kernel has accepted a reply that
-    /// overlaps one of them, when it decides whether the attributes may be cached again.
+    /// The mount delays no reply for them. But if a reply overlaps one of them, the mount does not assume that the
+    /// kernel has accepted that reply.
     pub(super) revoking: Unprocessed,
-    /// The replies that the kernel needs. Those in `invalidating` would make it discard them, and so are sent only when
-    /// these are processed.
+    /// The replies that the kernel needs. A reply in `invalidating` would make the kernel discard them, so the mount
+    /// sends such a reply only when the protected replies are processed.
     pub protected: Unprocessed,
     /// The latest reply of a kind that the kernel never discards, such as the reply to `chmod`. The kernel locks the
     /// inode for such a request until the reply is processed, so no earlier reply of this kind is still in flight.

@@ -77,9 +77,9 @@ impl Call {
 
     /// Check that the caller may make a change, and return in which session.
     pub(in crate::operations) async fn permit_change(&self, through: Through) -> Result<Permit, Failure> {
-        // A caller is also fenced if write-behind has lost its queued changes. If this mount uses write-behind, the
-        // proxy checks that, because a loss can still happen while the new change waits in the queue. That leaves the
-        // losses of an earlier mount at the same path.
+        // A caller is also fenced if write-behind has lost its queued changes. This call matters only on a mount
+        // without write-behind, where it checks the losses of an earlier mount at the same path. With write-behind, the
+        // proxy checks all losses, because a loss can still happen while the new change waits in the queue.
         self.check_inherited_losses().await?;
 
         if let Through::Handle { ino, handle } = through {

@@ -1,12 +1,15 @@
 //! Decides whether the kernel may cache the result of a lookup, and if so, records the grant.
 //!
 //! The kernel may cache a name for 40 ms, and the mount cannot make it drop the name earlier. So the mount records each
-//! cached name as a [*grant*](super), and keeps the kernel from using the name after a change, until it has expired.
+//! cached name as a [*grant*](super). If the name changes, the mount keeps the kernel from using it until the grant has
+//! expired. A name therefore gets a grant only if two conditions hold:
 //!
-//! The 40 ms begin only when the caller runs again and *processes* the reply. A *late* reply is one that is not yet
-//! processed. The kernel does not report the processing. The mount takes it as proved once the caller has sent another
-//! request, has gone to sleep, or has run in user mode. So a name gets a grant only if the mount will hear of each
-//! change of the name, and can rely on such a proof.
+//! * The mount will hear of each change of the name.
+//! * The mount can tell when the 40 ms are over. They begin only when the calling thread runs again and *processes* the
+//!   reply, which the kernel does not report. The mount takes it as proof of the processing if the caller has sent
+//!   another request, has gone to sleep, or has run in user mode.
+//!
+//! A *late* reply is one that its caller has not processed yet.
 
 use crate::kernel_cache::names::{CachedName, CachedNames};
 use crate::operations::call::Call;
@@ -80,10 +83,10 @@ impl Call {
 
     /// Whether the caller's process may have several threads.
     ///
-    /// The kernel shows only the sum of the times that such threads have spent in user mode. So if the caller goes on
-    /// computing without a sleep, only its next request proves that it has processed a reply. The mount can force that
-    /// request only for a directory: it lets the kernel cache the name but not the attributes, which the caller needs
-    /// to continue its path.
+    /// For such a caller, the mount can prove the processing of a reply only if the lookup has found a directory. Time
+    /// in user mode proves nothing, because the kernel shows only the sum for all threads. And the caller may never
+    /// sleep. That leaves its next request, which the mount can force only for a directory: it lets the kernel cache
+    /// the name but not the attributes, which the caller needs to continue its path.
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
@@ -97,8 +100,8 @@ fn is_worth_caching(names: &CachedNames, name: &CachedName) -> bool {
 /// Wait until the grants have ended that this directory has under other names than `at`.
 ///
 /// Say that another mount has renamed `a/d` to `b/d`, which a lookup has found. The kernel allows a directory only one
-/// name, so it moves its cached `a/d` to `b/d`. A late reply for `a/d` would then give its 40 ms to `b/d`, which has no
-/// grant.
+/// name, so it moves its cached `a/d` to `b/d`. Without this wait, a late reply for `a/d` could be processed after that
+/// move. The kernel would then cache `b/d` for 40 ms, although `b/d` has no grant.
 async fn wait_for_former_names(names: &CachedNames, directory: Ino, at: &Location) {
     let old = names.grants().elsewhere(directory, at);
     Box::pin(names.wait_until_ended(old)).await;

@@ -1,8 +1,8 @@
 //! Lets a process end during an *outage*: while the majority is lost, and the mount option `hard` makes calls wait.
 //!
 //! An exit closes the files of the process, and waits until their locks are released and their mapped pages are written
-//! back. Both need the majority, and no signal ends these waits. So without this file, a program that is killed during
-//! an outage would stay until the majority is back.
+//! back. Both need the majority, and no signal ends these waits. So without the exceptions made here, a program that is
+//! killed during an outage would stay until the majority is back.
 //!
 //! Each wait below gives [`Call::current_or_substitute`] the normal work, and a closure `give_up` that runs only in an
 //! outage. When `give_up` returns, the request succeeds although the work has not finished.

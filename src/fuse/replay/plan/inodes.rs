@@ -1,12 +1,14 @@
-//! The steps for an event that changes no name: a write, a close, or a change of attributes.
+//! Plans how programs that use inotify learn of a write, a close or a change of attributes on another mount.
 //!
-//! An *event* reports a change that another mount has made. So that inotify's *watchers* learn of it, a child of the
-//! mount *replays* the event: it makes a system call that raises the same inotify event, and that changes nothing. A
-//! [*step*](super) is such a call, with the inode that the child is *shown* at the name during the call.
+//! A child process of the mount *replays* each such event: it makes a system call that raises the same inotify event,
+//! and that changes nothing. For example, for a close of `d/a`, it opens `d/a` for writing and closes it. During the
+//! call, the mount decides which inode the child finds at the name, or is *shown* there. A [*step*](super) is the call
+//! together with that choice.
 //!
-//! That is usually the *present* inode, which has the name now. But it can be a *placeholder*, an inode that is not in
-//! the tree. The kernel then drops the present inode at that name from its cache: a file that is open there appears as
-//! deleted in `/proc`, and a file system that is mounted there is unmounted.
+//! The child is usually shown the *present* inode, which has the name now. If there is none, or if it must not be
+//! opened, the child is shown a *placeholder*, an inode that is not in the tree. That has a cost, because the kernel
+//! then drops the present inode at that name from its cache. A file that is open there appears as deleted in `/proc`,
+//! and a file system that is mounted there is unmounted.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
@@ -63,7 +65,7 @@ impl Planner<'_> {
 
     /// The call, if any, that tells the watchers of the event's inode, wherever that inode is now.
     async fn call_at_present_path(&self, event: &Event) -> Result<Option<Syscall>, Failure> {
-        // That call would open the real file for writing.
+        // A close is not replayed at that path, because the call would open the real file for writing.
         if event.kind == EventKind::Close {
             return Ok(None);
         }
