@@ -46,7 +46,8 @@ impl State {
         ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
 
         // An *incident* records that an outage has hit a program. While the program still has the problem, usually
-        // because its mount has fenced it, the incident needs its session. That of a restarted program may stay.
+        // because its mount has fenced it, the incident's session must exist. The incident of a restarted program may
+        // outlast its session.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
@@ -70,8 +71,9 @@ impl State {
     }
 
     /// Check the records of write-behind. A session has a queue with reserved inode numbers, and perhaps a delegation.
-    /// The delegation has a *share* in each inode that the session has borrowed, and in each directory above those.
-    /// Several sessions may have a share in such a directory, but only one session may have borrowed an inode.
+    /// A delegation reserves inodes for the session, which has then *borrowed* them. The delegation has a record,
+    /// called a *share*, for each borrowed inode, and for each directory above those. Several sessions may have a share
+    /// in such a directory, but only one session may have borrowed an inode.
     pub(super) fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
         let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();

@@ -134,14 +134,15 @@ impl State {
             self.check_quotas_for_range(to.ino, to.offset..end, data_bytes)?;
         }
 
-        // Restores recognize an unchanged copy of a file by its fingerprint: the hash of its extents, plus a
-        // *correction* if the file was defragmented. So a copy of a whole file needs the correction of its source too.
-        // Such a copy may take several commands, and the first of them finds a target without data.
+        // A copy of a whole file must get the fingerprint of its source, by which restores recognize it as unchanged.
+        // The fingerprint is the hash of the extents plus a *correction*, which cancels the effect of defragmentation
+        // on that hash. So the correction is copied too. A copy may take several commands, and the first of them does
+        // this: it finds a target without data.
         if self.file(to.ino)?.allocated() == 0 {
             self.corrections.set(to.ino, correction);
         }
-        // Copied extents change the live tree's index of bodies, so the snapshots share less of that index with the
-        // live tree. The estimate of their memory counts that.
+        // Count the copied extents for the estimate of the snapshots' memory. The snapshots share the index of bodies
+        // with the live tree, and each copied extent changes that index, so that less of it is shared.
         self.snapshots.count_shared_extents(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);

@@ -1,10 +1,10 @@
-//! Client sessions.
+//! Opens, renews and ends sessions. A *session* represents one client in the state, and owns that client's locks.
 //!
 //! A request renews its session. A session that stays silent for its lifetime, in cluster time, is due to end. But it
 //! ends only by an `EndSession` that the leader proposes, and each node checks again when it applies that entry. For
 //! example, the leader proposes the end of a session, but a request of the client enters the log first: then the
 //! session continues. When a session ends, its locks and its ephemeral files are removed, and it no longer keeps
-//! orphans.
+//! *orphans* alive: the files without a name that it may have open.
 //!
 //! The state keeps the reply to each request of a session, so that a repeated request is not executed again. Each
 //! request also carries `first_outstanding`, the lowest sequence number whose reply the client still needs. The replies
@@ -48,9 +48,10 @@ impl State {
     /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
-        // Normally every request renews its session. The exception is a mount whose delegation other clients wait for.
-        // Then a request counts only if the mount is still sending its write-behind queue (see `renews`). Otherwise the
-        // mount could keep those clients waiting just by staying alive.
+        // Normally every request renews its session. The exception is a mount that makes other clients wait, because
+        // they need inodes that are delegated to it for write-behind. Its request counts only if the mount is still
+        // sending its queued changes (see `renews`). Otherwise the mount could keep those clients waiting just by
+        // staying alive.
         if self.renews(request) {
             session.last_seen = entry.now;
             // The leader lets the session of a silent mount outlive its lifetime, which is called *courtesy*. When

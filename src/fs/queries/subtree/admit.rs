@@ -4,10 +4,10 @@
 //! directory, and replaces the client's root by the real number of the directory. For example, a `Rename` is refused if
 //! its source or its target is outside.
 //!
-//! Decision: quotas usually do not refuse the steps (`Command::Restore`) by which a restore builds its tree, because
-//! the new tree is built beside the old one, and both need space. But a scoped client could fill the disks with such
-//! steps. So they are refused here while a quota at or above the directory is used to more than twice its limit: once
-//! for the old tree, and once for the new one.
+//! Decision: a scoped client may build a restored tree (`Command::Restore`) only while no quota at or above the
+//! directory is used to more than twice its limit. A restore builds the new tree beside the old one, so both need
+//! space, and quotas usually do not refuse its commands. Without any limit, a scoped client could fill the disks with
+//! such commands. Twice the quota has room for both trees.
 
 use super::command_rules::{inodes_of, needs_the_whole_tree, releases_locks};
 use super::dependent::Dependent;

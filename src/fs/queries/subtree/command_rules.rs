@@ -99,8 +99,9 @@ pub(super) fn releases_locks(command: &Command) -> bool {
     }
 }
 
-/// The inodes that a command acts on, which must be translated. A command such as `Unlink` may also say which inode it
-/// expects at a name. That number is only compared, and is not listed.
+/// The inodes that a command acts on. The caller checks that each lies within the client's directory, and replaces the
+/// client's root by the real number of that directory. A command such as `Unlink` may also say which inode it expects
+/// at a name. That number is only compared, and is not listed.
 pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
     match command {
         Command::Make { parent, .. }
