@@ -1,6 +1,7 @@
-//! Ends and starts the *subjects*, the containers and services that use the mount. A subject that holds a dead mount,
-//! or has lost a lock, needs a restart. So [a loop](super) makes periodic *checks*, each of which plans an action for
-//! each subject. This file carries out that plan. A *workload* is the running processes of a subject.
+//! Ends and starts the containers and services that use the mount, its *subjects*.
+//!
+//! A subject needs a restart if it still uses a dead mount, or has lost a lock. [A loop](super) checks the subjects
+//! periodically, and plans an action for each. This file carries out that plan.
 //!
 //! The *history* of a subject records what was done, so that later checks, and the next mount, can go on from there:
 //!
@@ -21,9 +22,9 @@ use std::time::{Duration, Instant};
 impl Restarts<'_> {
     /// Stops or kills the subjects for which the plan says so, all at the same time.
     pub(super) fn end_all(&mut self, plan: &[(Subject, Action)]) {
-        // The processes of an ended workload may take long to go, and the loop must not end that workload again
-        // meanwhile. So remember it as long as it has processes that began before the loop ended it. Processes that
-        // began later are those of a new start.
+        // A *workload* is the running processes of a subject. They may take long to exit, and the loop must not end the
+        // workload again meanwhile. So remember the workload as long as it has processes that began before the loop
+        // ended it. Processes that began later are those of a new start.
         self.ended_workloads.retain(|workload, ended_at| workload.began().is_some_and(|began| began <= *ended_at));
         let is_new = |subject: &Subject| {
             subject.workload.as_ref().is_some_and(|workload| !self.ended_workloads.contains_key(workload))

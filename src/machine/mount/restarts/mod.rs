@@ -1,10 +1,11 @@
-//! Keeps the containers and services that use a mount running, and on the live mount. Of the services, it handles only
-//! those that are listed in `/etc/keelfs/containers`.
+//! Keeps the containers and services that use a mount running, and restarts those that still use a dead mount. Of the
+//! services, it handles only those that are listed in `/etc/keelfs/containers`.
 //!
 //! For example, the process of a mount is killed, and the node mounts again. A database container still has the dead
 //! mount as its volume, and its engine, Docker or Podman, sees no reason to restart it. The new mount finds that
-//! container, kills it, and starts it again. The same happens to a container that the mount has fenced after it lost a
-//! lock. Fencing is what makes such a loss safe; this module only gets the programs working again.
+//! container, kills it, and starts it again. The same happens to a container that has lost a lock, and that the mount
+//! has therefore *fenced*: its changes fail. Fencing is what makes such a loss safe; this module only gets the programs
+//! working again.
 //!
 //! Each such container or service is a *subject*, and its running processes are a *workload*. A thread of the mount's
 //! process runs *the loop*, which repeats a *check* of four steps:

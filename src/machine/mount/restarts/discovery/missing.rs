@@ -1,11 +1,14 @@
-//! Decides what has become of a *subject*, a container or service that uses the mount, if a check no longer finds it.
+//! Decides whether a container or service that has disappeared is reported as a problem, or forgotten.
 //!
-//! A mount [checks](super) its subjects every few seconds, and saves a *history* of each. If the mount dies, it becomes
-//! the *former* mount, and a new one at the same path, the *live* mount, inherits the histories. The live mount must
-//! report the subjects that have vanished with the former one, but not those that their owners have deleted.
+//! Every few seconds, a mount [checks](super) its *subjects*, the containers and services that use it. It saves a
+//! *history* of each, so it notices when a subject is missing. For example:
 //!
-//! Of a missing subject, only the history is left. For example, if a container's *engine*, Docker or Podman, has not
-//! answered, the state of the container is unknown. If its owner has deleted the container, it is forgotten.
+//! * The container's *engine*, Docker or Podman, has not answered. The state of the container is unknown.
+//! * The container's owner has deleted it. The container is forgotten.
+//! * The container has vanished because the mount died. The container is reported as crashed.
+//!
+//! In the last case, a new mount at the same path makes the report. This *live* mount has inherited the histories of
+//! the *former* mount.
 
 use super::known::{Discovery, Inventory, PendingStart};
 use crate::machine::host::engines::Engine;
@@ -15,7 +18,8 @@ use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
 use crate::proxy::since_boot;
 use std::time::Duration;
 
-/// How long a missing container is reported. Its successor may run on another machine, where this mount cannot see it.
+/// How long a missing container is reported. The time is limited because its *successor*, the new container that
+/// replaces it, may run on another machine, where this mount cannot see it.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(60 * 60);
 
 impl Discovery<'_> {
@@ -63,8 +67,9 @@ impl Discovery<'_> {
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
-            // The remaining keys are those of containers that their engine does not start again. A successor is a new
-            // container, so the key is what the two have in common: the service of Swarm, or else the volumes.
+            // The remaining keys are those of containers that their engine does not start again. A successor has
+            // another id, so the key is what the old and the new container have in common: the service of Swarm, or
+            // else the volumes.
             //
             // Such a container may end at any time, and is reported only if it has vanished with the former mount. When
             // the live mount inherits the histories, it changes `Runs` to `Awaited`. So `Runs` shows that the container
