@@ -1,9 +1,14 @@
 //! Which entries of write-behind's queue are sent next.
 //!
-//! The queue has three kinds of entries. A *grant* asks the cluster to delegate inodes to this client, which then keeps
-//! copies of them, the *shadow*. *Changes* modify these inodes. The *return* gives them all back. Programs queue their
-//! changes themselves. A grant and the return are queued here, when they are due and no request is in flight. The
-//! caller is the *sender*, the task that sends the queue; the [parent](super) has an example.
+//! With write-behind, a client confirms changes at once, and sends them later. It may do that only for inodes that the
+//! cluster has *delegated* to it: reserved for this one client. So the queue has three kinds of entries:
+//!
+//! * A *grant* asks the cluster to delegate inodes.
+//! * *Changes* modify these inodes.
+//! * The *return* gives all of them back.
+//!
+//! Programs queue their changes themselves. A grant and the return are queued here, when they are due and no request is
+//! in flight. The task that sends the queue calls these methods; the [parent](super) has an example.
 
 use super::delegation::Phase;
 use super::state::Holder;
@@ -47,7 +52,8 @@ impl Holder {
         let predicted = std::mem::take(&mut self.predicted);
         let needed: Vec<Ino> =
             wanted.into_iter().filter(|ino| self.may_request(*ino, now)).take(QUEUED_ITEMS_MAX).collect();
-        // Each grant also supplies inode numbers for the files that the client will create.
+        // Each grant also supplies inode numbers for the files that the client will create. The `shadow`, the client's
+        // copy of the delegated inodes, keeps these numbers.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
         let is_useful = lacks_numbers || !needed.is_empty();
         if !is_useful {
@@ -83,7 +89,8 @@ impl Holder {
         inodes
     }
 
-    /// A grant asks for no inode that is borrowed already, or *paused* because another client has needed it recently.
+    /// A grant asks for no inode that is delegated to this client already, or *paused* because another client has
+    /// needed it recently.
     fn may_request(&self, ino: Ino, now: Instant) -> bool {
         !self.holds(ino) && !self.policy.is_paused(ino, now)
     }

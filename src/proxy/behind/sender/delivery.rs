@@ -1,9 +1,11 @@
 //! Sends the requests of write-behind until each has a final answer.
 //!
-//! A request carries entries of the client's queue: a *grant* asks the cluster to delegate inodes, of which the client
-//! keeps copies, the *shadow*; *changes* modify them; the *return* gives them back. Programs were already told that
-//! their changes have succeeded, so the [sender](super) repeats a request without a deadline. A *final answer* is the
-//! *status* of the delegation, which confirms the entries, or a refusal after which the queue cannot continue.
+//! With write-behind, programs are told that their changes have succeeded before the cluster has them. So the
+//! [sender](super) must not give up, and repeats a request without a deadline. A *final answer* either confirms the
+//! request, or is a refusal after which the queue cannot continue.
+//!
+//! Besides changes, a request can carry a *grant*, which asks the cluster to delegate inodes to this client, or the
+//! *return*, which gives them back. The cluster confirms a request with the *status* of the delegation.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
 //! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
@@ -44,9 +46,10 @@ impl WriteBehindClient {
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
     pub(super) async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // Further requests may follow only a request that consists of changes. A status describes the delegation after
-        // all entries that have arrived, even those of later requests. But the client fills its shadow from the status
-        // for a grant, and drops the shadow on the status for the return, so those must not show later requests.
+        // Further requests may follow only a request that consists of changes. The client copies the delegated inodes
+        // from the status that confirms a grant, and drops its copies on the status that confirms the return. These two
+        // statuses must show no effect of a later request. But they could, because a status describes the delegation
+        // after all entries that have arrived.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         // `tries` has one future for each request of `in_flight`, in the same order.
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);

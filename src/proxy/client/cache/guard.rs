@@ -25,8 +25,9 @@ pub struct CacheGuard<'a> {
     cache: &'a Cache,
     /// An invalidation needs this lock for writing.
     lease: RwLockReadGuard<'a, Lease>,
-    /// Set by write-behind if the answer is about a *borrowed* inode, one that is delegated to this client, and so is
-    /// not answered from the cache. Has the inode's current attributes, and how long the delegation remains usable.
+    /// Set if the answer is about a *borrowed* inode: one that the cluster has delegated to this client for
+    /// write-behind. The cache does not answer for such an inode. So this field has the inode's current attributes, and
+    /// how long the delegation remains usable.
     pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
