@@ -65,7 +65,8 @@ impl Client {
     /// inodes that differ.
     ///
     /// The names arrive in pages, and the live tree can change between two pages. So `diff` compares with the live tree
-    /// through a view, and [`view_error`] lets it begin again if the node loses that view.
+    /// through a *view*, the state at one log index, which the node keeps for this client. [`view_error`] lets `diff`
+    /// begin again if the node loses that view.
     pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
         // The start of a page is given by an inode, and by how many names of that inode earlier pages have listed.
         const FIRST_PAGE: (Ino, u32) = (Ino(0), 0);

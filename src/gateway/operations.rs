@@ -1,4 +1,4 @@
-//! The four requests of the cs733 protocol, as calls of the library's client.
+//! Executes the four requests of cs733, a text protocol for reading and writing files over TCP, as calls of a `Client`.
 //!
 //! `write`, `cas` and `delete` are one command each. A `read` takes three queries, in this order:
 //!
@@ -25,7 +25,8 @@ pub struct Download {
     pub reader: Reader,
     /// The time until the file expires. 0: it does not, as in the protocol.
     seconds_left: u64,
-    /// The memory that the budget has granted for one chunk. `None`: the file is so small that it needs no permit.
+    /// The share of one chunk in the `Budget`, the memory limit for all connections. `None`: the file is so small that
+    /// it needs no permit.
     _permit: Permit,
 }
 

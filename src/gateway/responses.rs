@@ -1,4 +1,5 @@
-//! The response lines of the protocol, and which one each failure gets.
+//! The response lines of cs733, a text protocol for reading and writing files over TCP, and which one each failure
+//! gets.
 //!
 //! The protocol has only four error responses. Three have a specific meaning: a wrong version, a missing file, and a
 //! malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.

@@ -1,5 +1,6 @@
-//! The file `ledger`, which keeps the [`Ledger`] across restarts. Without it, a machine that restarts would accept
-//! revoked certificates again until it has asked a node.
+//! The file `ledger`, which keeps the [`Ledger`] across restarts. The ledger says which certificates of the cluster
+//! were invited, used and revoked. Without the file, a machine that restarts would accept revoked certificates again
+//! until it has asked a node.
 //!
 //! A node keeps the whole ledger in its data directory. Other processes keep only the revocations, in their certificate
 //! directory. The file has a line that names the format, the CRC-32C of the rest, and the entries.

@@ -1,9 +1,11 @@
 //! Answers to queries, and to the request for the free space.
 //!
-//! [`Reader::with_state`] gets a state that is fresh enough, and must know two things about a query. The *blockers* are
-//! the delegations that must end first, because their mounts may have queued changes that alter the answer. The
-//! *dependencies* are the inodes and names whose change would outdate the answer. A client with a lease caches the
-//! answer until a dependency changes.
+//! [`Reader::with_state`] gets a state that is fresh enough, and must know two things about a query:
+//!
+//! * Its *blockers*. A mount with write-behind queues changes of the inodes that are delegated to it. If such changes
+//!   could alter the answer, the delegation blocks the query, and must end first.
+//! * Its *dependencies*: the inodes and names whose change would outdate the answer. A client with a lease caches the
+//!   answer until a dependency changes.
 
 use super::reader::{ReadOptions, Reader};
 use keelfs_fs::{Answer, Ino, Query, Refusal, State};

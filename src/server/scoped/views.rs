@@ -1,4 +1,4 @@
-//! The views of scoped clients.
+//! Limits the views of clients with a *scoped* certificate, which restricts them to a directory, to reading, or both.
 //!
 //! For a backup, a client asks a node to keep a *view*, the state at one log index. A certificate can read and end only
 //! the views that it has asked for. A node keeps a limited number of views. All scoped certificates together get half
@@ -15,7 +15,8 @@ impl ScopedClient<'_> {
     /// Keep a view for this certificate, unless the scoped certificates have used up their share of the views.
     pub(super) async fn keep_view(&self, keep: KeepView) -> Response {
         let server = &self.scoped.server;
-        // The node first waits for the end of all delegations below this path, so that the view lacks no queued change.
+        // The node first waits until mounts with write-behind have sent their queued changes below this path, so that
+        // the view lacks none of them.
         let response = server.keep_view(keep, self.scope.path.clone().into()).await;
         let Response::View(Some(at)) = response else { return response };
 
