@@ -409,9 +409,9 @@ impl Node {
     /// Stop the node in an orderly way. Each step has a time limit. The log stays open, and may be written, until the
     /// runtime ends.
     pub async fn stop(&mut self) {
-        // Wait until mounts with write-behind have sent their queued changes. The wait skips a mount that has been
-        // silent for too long, measured in cluster time. In an idle cluster, only the ticks of the expiry task advance
-        // that time. So this must come before `stop_front_ends` stops the expiry task.
+        // Wait until mounts with write-behind have sent their queued changes. This must come before `stop_front_ends`
+        // stops the expiry task, or the wait could not skip a mount that has been silent for too long. That silence is
+        // measured by the times of log entries, and in an idle cluster only the expiry task writes entries.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;

@@ -68,10 +68,12 @@ impl Plan {
             return Err(format!("{shown} is a backup of {}, not of {}", start.path, subject.path));
         }
 
-        // An increment has the changes after the log index of the last archive. Suppose that this index is 900, and
-        // that the nodes' disks have since returned to index 800. The cluster then has other entries 801 to 900, whose
-        // changes no archive would contain. The records rule that out: an archive is recorded by a later entry than its
-        // own index, so a cluster that has the record still has the entries from which the archive was made.
+        // Continue the chain only if the cluster has recorded its last archive. That proves that the cluster still has
+        // the log entries from which the archive was made, because the record is a later entry than those.
+        //
+        // Otherwise an increment could miss changes, because it has only those after the log index of the last archive.
+        // Suppose that this index is 900, and that the nodes' disks have since returned to index 800. The cluster then
+        // has other entries 801 to 900, whose changes no archive would contain.
         let is_recorded = subject.records.0.values().any(|record| record.made == Some(last.name()));
         if !is_recorded {
             return Err(format!(

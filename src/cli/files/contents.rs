@@ -22,8 +22,9 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 /// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
-    // Reading follows a symbolic link at the end of the path. A link that leaves its mount leads to one file on this
-    // machine, and to another in the tree. Refuse such a link if the user has named it by a local path.
+    // Reading follows a symbolic link at the end of the path. Refuse the link if the user has named it by a local path,
+    // and it leaves its mount. For example, a link to `/etc/passwd` means this machine's file to the user, but this
+    // subcommand would read `/etc/passwd` of the cluster's tree.
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     let read = async |live: &Client| {
         // With `--snapshot`, this is a client of that snapshot, and otherwise of the live tree.

@@ -67,7 +67,8 @@ fn stage_beginning(header: &SegmentHeader, recorded: &RecordedState) -> (StagedR
         id: NO_ID,
         // Nothing of the segment is synced yet.
         durable: 0,
-        // Each header counts the segment's control records so far, and a State record is the first of them.
+        // Each header counts the segment's *control records* so far: those that no peer could replace, such as votes.
+        // The State record is the first of them.
         controls: 1,
         command_bytes: position.command_bytes,
         body_bytes: 0,
