@@ -108,9 +108,11 @@ async fn plan_for_directory(
     Plan::new(live, to, is_like_backup).await.map(Some)
 }
 
-/// A program that has a replaced or deleted file open does not see the restored one. To warn the user, the caller asks
-/// which mounts still use the files that this filter selects: what was `found` at the target, and the inode that the
-/// source had in the live tree. `within` selects an inode with all that is or was below it.
+/// Selects the files that the restore replaces or deletes. A program that has such a file open does not see the
+/// restored one, so the caller asks which mounts still use these files, and warns the user.
+///
+/// The filter selects what was `found` at the target. If the source returns to its former path, the filter also selects
+/// the inode that the source had in the live tree. `within` selects an inode with all that is or was below it.
 fn deleted_files_filter(
     plan: Option<&Plan>,
     source: Attributes,

@@ -4,8 +4,10 @@
 //! command then *publishes* it at the *target*, the path that is restored. If the target does not exist, the hidden
 //! directory is *renamed* to it. Otherwise the hidden directory is inside the target, and the two *exchange* entries.
 //!
-//! The creation also shows whether all nodes know the commands for restores, the [`RestoreStep`]s. The upload is told
-//! how much the target can take, so that a tree that is too large fails early.
+//! Newer releases have special commands for restores, the [`RestoreStep`]s. The hidden directory is created with such a
+//! command, and a refusal shows that the restore must use ordinary commands instead.
+//!
+//! This file also computes how much the target can take, so that the upload of a tree that is too large fails early.
 
 use super::plan::{Placement, Plan};
 use crate::backup::restore::steps::StepSender;
@@ -49,7 +51,8 @@ impl Staging {
             made = make_hidden(&steps, &location).await;
         }
 
-        // The entry is needed for `remove_entry`. It comes from no listing, so it has no position (cookie) in one.
+        // The cleanup removes the hidden directory by this entry. `cookie` is a position in a listing, and is not
+        // needed for that.
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
         // The restored tree must not inherit an expiry or access lists from the directory around the hidden one.
         steps.disinherit(&hidden.attributes).await.map_err(failed)?;
@@ -64,7 +67,7 @@ impl Staging {
         Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
     }
 
-    /// The inode of the hidden directory. The publishing commands have this inode in their field `inner`.
+    /// The inode of the hidden directory.
     pub(super) fn ino(&self) -> Ino {
         self.hidden.attributes.ino
     }

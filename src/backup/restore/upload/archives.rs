@@ -86,8 +86,9 @@ impl Upload {
 
     /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.
     ///
-    /// Ephemeral files were uploaded like any other file, and later members may have linked to them or replaced them.
-    /// But the sessions that owned these files are not restored, so each task first removes those in its directory.
+    /// Each task first removes the *ephemeral* files in its directory. Such a file exists only as long as the session
+    /// that owns it, and sessions are not restored. These files were uploaded nevertheless, because later members may
+    /// link to them or replace them.
     async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
         let mut deadlines = HashMap::new();
         let mut unvisited = vec![TOP];
