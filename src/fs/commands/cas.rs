@@ -3,8 +3,8 @@
 //! A version is a log index: each write gives the file the index of its entry. For example, two writers have read
 //! version 41, and each sends `Replace { expected: 41, .. }`. The log orders them as the entries 42 and 43. Entry 42
 //! replaces the content, and makes the version 42. Entry 43 is refused with `VersionMismatch`, which a mount reports as
-//! `EBUSY`. `user.keelfs.cas` names the file by inode ([`State::replace`]). Clients without a mount name the file by
-//! directory and name ([`State::put`]).
+//! `EBUSY`. On a mount, a program sets the extended attribute `user.keelfs.cas`, and the mount names the file by inode
+//! ([`State::replace`]). Clients without a mount name the file by directory and name ([`State::put`]).
 //!
 //! Invariants:
 //!

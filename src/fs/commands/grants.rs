@@ -1,20 +1,21 @@
-//! Which inodes a session may borrow for write-behind.
+//! Decides which inodes a mount may borrow, to change them without waiting for the cluster (*write-behind*).
 //!
-//! A mount with write-behind changes borrowed inodes in its own copy of them, the *shadow*, and queues the changes. A
-//! *grant* is the log entry by which the mount asks for inodes. The state lends those that it can, and so adds them to
-//! the mount's delegation. The mount is their *holder*.
+//! The mount asks for inodes with a log entry, a *grant*, and the state lends those that it can. All inodes that a
+//! mount has borrowed are its *delegation*, and the mount is their *holder*. It changes them in its own copy, the
+//! *shadow*, and queues the changes for the cluster.
 //!
 //! The mount reports success to its programs before the cluster has their changes, so no queued change may fail. For
 //! example, a mount has borrowed a file and has queued a write. Nothing may then delete the file, or use up the quota
-//! above it. So three things hold:
+//! above it. Three rules ensure that:
 //!
 //! * Only the holder changes a borrowed inode. Any other command first [recalls](super::recalls) the delegation: the
 //!   holder must send its queue, and return the inodes.
 //! * A delegation marks each borrowed inode (`Share::Held`), and each directory above one (`Share::Above`). By these
 //!   marks, its *shares*, a command that renames such a directory finds the delegation to recall.
 //! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The delegation
-//!   is recalled after the first entry whose queued changes reach into the reserve. The reserve is twice what a queue
-//!   can hold, which covers that entry, and what the holder has queued when it learns of the recall.
+//!   is recalled after the first entry whose changes use some of the reserve. The reserve must cover that entry, and
+//!   also what the holder has queued by the time it learns of the recall. Each of the two is at most a full queue, so
+//!   the reserve is twice that size.
 //!
 //! Decision: the root is never granted. All paths lead through it, so a dead holder would stop every client.
 
@@ -121,11 +122,12 @@ impl State {
     fn may_begin_delegation(&self, session: SessionId, grant: &Grant) -> bool {
         // The shadow must apply the same rules as the cluster.
         let client_knows_format = grant.format >= self.format;
-        // Only `keelfs lock` chooses a lifetime for its session, of up to an hour. That lifetime would override the
-        // delegation's, which limits how long other clients wait for a silent holder.
+        // A session with a lifetime of its own gets no delegation. Only `keelfs lock` chooses one, of up to an hour.
+        // That lifetime would override the delegation's, so other clients could wait that long for a silent holder.
         let is_lock_session = self.lifetimes.contains(&session);
         let has_valid_lifetime = !is_lock_session && DELEGATION_LIFETIMES_NS.contains(&grant.lifetime_ns);
         let has_room = self.delegations.active.len() < DELEGATIONS_MAX;
+        // A snapshot or a view of the tree waits until all delegations have ended, and a new one would delay it.
         client_knows_format && has_valid_lifetime && has_room && !self.delegations.is_view_waiting()
     }
 
@@ -176,8 +178,8 @@ impl State {
         has_foreign_lock || has_waiters || is_foreign_orphan
     }
 
-    /// Whether the inode or one of its entries is ephemeral. Such an inode is not lent, because the end of a session
-    /// would change it, and cannot wait until the holder has returned it.
+    /// Whether the inode or one of its entries is *ephemeral*: deleted when the session that owns it ends. Such an
+    /// inode is not lent, because the end of that session would change it, and cannot wait for the holder.
     fn is_or_contains_ephemeral(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());

@@ -1,4 +1,4 @@
-//! The directory in which each orphan had its last name.
+//! The directory in which each *orphan*, a deleted file or directory that may still be open, had its last name.
 //!
 //! An orphan has no path, but two questions need its former place. May a client whose certificate is scoped to a
 //! directory still read the orphan? And is the orphan one of the files that the restore of a directory has replaced?

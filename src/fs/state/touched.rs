@@ -9,8 +9,8 @@
 //! Two rules connect inodes and names:
 //!
 //! * An answer about an inode also depends on each name that refers to the inode. For example, `Put` replaces the
-//!   content of the file `/a`, but the command has no inode number, and touches only the name and its directory. That
-//!   still invalidates the cached attributes of the file.
+//!   content of the file `/a`. The command has no inode number for the file, and so touches only the name and its
+//!   directory. Because of this rule, the file's cached attributes are invalidated nevertheless.
 //! * A command that touches a name also touches its directory. So an answer about a file with many hard links need not
 //!   list them all. It lists [`DEPENDENT_NAMES_MAX`] names, and instead of the remaining names only their directories.
 
@@ -66,8 +66,8 @@ impl Command {
 
 /// The object that stands for all names that a directory does not have. A cached "no such name" depends on this object.
 ///
-/// Only the grant of a delegation touches this object. A mount that has borrowed the directory may create any name
-/// there before the log has an entry for the name, so no other cache may go on saying that a name is missing.
+/// Only the grant of a *delegation* touches this object. A delegation lets one mount create names in the directory
+/// before the log has entries for them. So no other cache may go on saying that a name is missing.
 ///
 /// The object is encoded as an inode whose number has the top bit set, so that earlier releases can decode it.
 fn missing_names(directory: Ino) -> Object {

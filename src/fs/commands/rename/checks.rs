@@ -48,9 +48,9 @@ impl RenameMode {
     }
 }
 
-/// A rename can say what its client has seen at the new name, which another client may have changed since. This is the
-/// refusal for that case, in which `replaced` is the inode at the new name now. `Raced` tells the client to look again,
-/// and retry. But an exchange needs an inode at the new name, so it fails with `NoSuchName` if that name is free.
+/// The refusal if the new name no longer has the inode that the client saw there. `replaced` is the inode at that name
+/// now. The refusal is normally `Raced`, which tells the client to look again, and retry. But an exchange needs an
+/// inode at the new name, so it fails with `NoSuchName` if that name is free.
 pub(super) fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     match replaced {
         None if mode == RenameMode::Exchange => Refusal::NoSuchName,
