@@ -14,7 +14,8 @@
 //! * [`Call::ino`], if the request may also concern a snapshot. Outside a task, `self.mounted.ino` does the same;
 //! * [`Call::live_ino`], which fails with `EROFS` for an inode in a snapshot;
 //! * [`Call::ino_to_change`], which fails likewise, except for `.snapshots`, the made-up directory that lists the
-//!   snapshots. A program that changes `.snapshots` takes it for its own directory, so a real one is created instead.
+//!   snapshots. A program such as `rsync` may want a directory of that name for itself. So if a request changes
+//!   `.snapshots`, a real directory is first created in its place.
 //!
 //! Invariants:
 //!
@@ -113,8 +114,8 @@ impl Adapter {
     /// success, and it never asks again. At an `fsync` the kernel still writes mapped pages back, and reports their
     /// errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
-        // An earlier mount at this path may have queued or lost changes of the caller too. `losses` is `Some` if this
-        // mount writes behind, or if such an earlier mount has.
+        // `losses` is `Some` if this mount uses write-behind, or if an earlier mount at this path did. The earlier
+        // mount counts too, because it may have queued or lost changes of the caller.
         let involves_write_behind = self.mounted.fencing.losses().is_some();
         if !involves_write_behind {
             return reply.error(Errno::ENOSYS);
@@ -629,13 +630,13 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // A `chown` or `truncate` clears a file's *privileges*: its capabilities and setuid bits. But when overlayfs
-        // copies a file to its upper layer, it sets the privileges before the size and the owner, and must lose none.
-        // So the mount records the thread that has just set privileges, and takes that thread's next change for a part
-        // of such a copy (see `operations::privileges`).
+        // A read of the capabilities tells the mount that the next `chown` or `truncate` is an ordinary one, which must
+        // clear the file's *privileges*: its capabilities and setuid bits. The other case is overlayfs, which copies a
+        // file to its upper layer by setting the privileges, and then the size and the owner. That must clear nothing,
+        // and the kernel reads no capabilities in between (see `operations::privileges`).
         //
-        // The kernel reads the capabilities only before a real `chown` or `truncate`, so this request removes the
-        // record. Do that outside the task: if the task failed to start, the kernel would still make the change.
+        // So forget which thread has last set the privileges. Do that outside the task: if the task failed to start,
+        // the kernel would still make the change.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }

@@ -80,7 +80,8 @@ async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Re
     let mut limit = RateLimit { slot: Instant::now() };
     while let Some(first) = closed.recv().await {
         let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
-        // After a refusal, put the slot so far ahead that this report waits for at least `UNSUPPORTED_TIME`.
+        // A report may be sent `AHEAD_MAX` before its slot (see `RateLimit`). So to wait for `UNSUPPORTED_TIME` after a
+        // refusal, the slot must advance by the sum of the two.
         limit.advance_slot(if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL });
         limit.wait_for_slot(&shared.urgent).await;
 

@@ -1,4 +1,5 @@
-//! The context of one request of the kernel: the caller, the deadline, and the calls to the proxy.
+//! The context of one request of the kernel: the caller, the deadline, and the calls to the *proxy*, the mount's client
+//! of the cluster.
 //!
 //! Each request gets a [`Call`], and the other files of this folder add the operations as its methods. The methods here
 //! send their queries and commands, and turn the proxy's failures into error numbers.
@@ -88,8 +89,8 @@ impl Call {
         self.mounted.kernel.inodes()
     }
 
-    /// Submit a command without a body, unless the caller is fenced. Unlike [`Call::submit`], this returns the failure
-    /// itself, for operations that handle some refusals.
+    /// Submit a command without a body, unless the caller is *fenced*: it has lost a lock or changes, and so may change
+    /// nothing. Unlike [`Call::submit`], this returns the failure itself, for operations that handle some refusals.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
         self.submit_unless_fenced(Through::NoHandle, command, Bytes::new()).await
     }

@@ -1,7 +1,7 @@
-//! Lists the *fenced* processes of a mount, so that somebody can restart them.
+//! Lists the processes that may no longer change files on a mount, so that somebody can restart them.
 //!
 //! When the mount's session ends, as in a long partition, its programs lose their locks, and the changes that
-//! write-behind had queued. The mount then refuses further changes of those programs.
+//! write-behind had queued. The mount then *fences* those programs: it refuses their further changes.
 
 use crate::callers::process::Process;
 use crate::mounted::Mounted;

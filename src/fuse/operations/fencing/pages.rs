@@ -6,9 +6,9 @@
 //! pages. The pages are *fenced*, which means that their write-back fails, in two cases:
 //!
 //! * A mapper relies on a lock that was lost with the mount's session.
-//! * A mapper runs under `keelfs lock`, which has lost its lock. That process, the mapper's *guard*, has a session of
-//!   its own, which may end while the mount's session lives on. The guard then kills its command, and a mount sends no
-//!   change for a killed caller. But the kernel still writes back the command's pages.
+//! * A mapper runs under `keelfs lock`, which has lost its lock. `keelfs lock` has a session of its own, which may end
+//!   while the mount's session lives on. Its child, the *guard*, then kills the mapper. That stops the mapper's system
+//!   calls, but the kernel would still write back its pages.
 //!
 //! The second case does not apply to a file that this mount has [*claimed*](crate::locks::claims): locked against all
 //! other mounts. That is the mapped index file that the programs of a database such as SQLite share. Its pages cannot

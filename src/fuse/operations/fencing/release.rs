@@ -1,9 +1,10 @@
-//! Removes what the mount has recorded about a handle for fencing, when the handle is closed for the last time.
+//! Cleans up after the last close of an open file, a *handle*. The kernel reports that close with the request
+//! `release`, once no descriptor or mapping uses the handle any more.
 //!
 //! A program that has lost a lock is [*fenced*](super): the mount refuses its changes. That includes the *write-back*,
 //! in which the kernel sends the pages that the program has changed through a mapping. To know what to refuse, the
-//! mount records each *holder*, a process that relies on a lock, and who uses each *handle*, an open file. The kernel
-//! sends the request `release` when no descriptor or mapping uses a handle any more.
+//! mount records who uses each handle, and each *holder*, a process that relies on a lock. These records are removed
+//! here.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;

@@ -74,7 +74,8 @@ impl Call {
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
         } else if self.mounted.locks.may_be_held_by(request.ino, request.owner) {
-            // Unlike other changes, an unlock is sent even for a fenced program: that is how it gives up a lost lock.
+            // Unlike other changes, an unlock is sent even if the program has lost a lock: that is how it gives up that
+            // lock.
             let unlocked = self.proxy().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
             unlocked.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         }

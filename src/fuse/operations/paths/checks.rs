@@ -22,7 +22,7 @@ impl Call {
         if is_of_snapshots(&name.at) {
             return false;
         }
-        // In a *contended* directory, a change has lately had to wait for a name.
+        // Cache no name in a *contended* directory, where a change has lately had to wait for a cached name to expire.
         if names.policy().is_contended(parent, Instant::now()) {
             return false;
         }
@@ -38,8 +38,8 @@ impl Call {
             return false;
         }
 
-        // Under a lease, the proxy drops a cached answer as soon as it hears of a change that touches the answer. So if
-        // the proxy still has the answer to this lookup, the mount has heard of no change of the name.
+        // The mount must not have heard of a change of the name since the lookup. The proxy's cache shows that: while
+        // it has a lease, it drops an answer as soon as it hears of a change that touches the answer.
         let is_unchanged = self.proxy().has_lease() && self.cached(&lookup_query(&name.at)).is_some();
         is_unchanged && self.is_right(&name).await
     }

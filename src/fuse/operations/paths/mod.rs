@@ -5,7 +5,8 @@
 //! *in doubt*, and the mount keeps the kernel from using the name. The rules apply at three moments:
 //!
 //! * [`lookup`] decides whether the kernel may cache the result of a lookup.
-//! * [`search`] delays the reply with a directory's attributes while a name in it may be wrong.
+//! * [`search`] delays the reply with a directory's attributes while a name in it may be wrong. That stops the use of
+//!   the name, because the kernel first needs these attributes to check the permission to search the directory.
 //! * [`changes`] updates the grants after a change of this mount, such as a rename.
 //!
 //! All three use the [`checks`] of a single name.

@@ -8,8 +8,8 @@ use crate::operations::call::Call;
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange};
 
-/// The id that the kernel assigns to no user. It stands in for a caller that has no id, and for a root who may not keep
-/// the set-ID bits of a file.
+/// The id that the kernel assigns to no user. It stands in for a caller that has no id. It also replaces the id 0 in a
+/// write by a root who may not keep the file's set-ID bits, because the state machine lets the id 0 keep them.
 pub const NOBODY: u32 = u32::MAX;
 
 impl Call {

@@ -45,8 +45,9 @@ impl Follower {
 
     /// Raise the deferred events whose files are no longer open on this mount.
     ///
-    /// The close of an executable file is replayed on a placeholder, because nobody could execute the real file while
-    /// it is open for writing. That would disturb a program here that has the file open, so the event is *deferred*.
+    /// A close is replayed by opening the file for writing, and closing it. Nobody could execute the file meanwhile, so
+    /// a placeholder stands in for an executable file. If a program here has the real file open, that file would then
+    /// appear as deleted. So the event is *deferred* until the program has closed the file.
     pub(super) async fn replay_deferred(&mut self) {
         let handles = self.mounted.files.handles();
         let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
@@ -95,9 +96,12 @@ impl Follower {
         self.mounted.kernel.notifier().prune(deleted.as_slice());
     }
 
-    /// The list of mount points is slow to read, so renew it only if it is old, and only in two cases. Before a late
-    /// event, programs have had time to mount something on the changed name. And the close of an executable file is
-    /// replayed on a placeholder, which would unmount whatever is mounted at the file's name.
+    /// Read the mount points within this mount again, so that the plan can avoid unmounting one. Reading is slow, so it
+    /// happens only if the list is old, and only for two kinds of events:
+    ///
+    /// * A late event: programs have had time to mount something on the changed name.
+    /// * A close: for an executable file it is replayed on a placeholder, which would unmount whatever is mounted at
+    ///   the file's name.
     async fn renew_mount_points(&mut self, event: &Event, timing: Timing) {
         let needs_mount_points = timing == Timing::Late || event.kind == EventKind::Close;
         if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {

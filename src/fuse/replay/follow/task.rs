@@ -1,8 +1,8 @@
 //! The loop that lets inotify report the changes of other mounts.
 //!
 //! The kernel raises inotify events only for local system calls. So the loop fetches the cluster's *events*, each of
-//! which describes a change, and has each one *raised*, or *replayed*: a child of the mount repeats the change as a
-//! system call that [has no effect on the cluster](crate::replay).
+//! which describes a change, and has each one *raised*: a child of the mount repeats the change as a system call that
+//! [has no effect on the cluster](crate::replay).
 //!
 //! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, the mount
 //! makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to look again.
@@ -65,8 +65,9 @@ impl Follower {
     async fn follow(&mut self) {
         let mut last_answer_at = Instant::now();
         loop {
-            // The kernel ends the watches of a directory as soon as a reply shows that the directory was removed. So a
-            // `stat` of such a directory waits until its last events are raised, and needs to know the progress.
+            // Publish the progress for `stat`. A `stat` of a directory that another mount has removed waits until the
+            // directory's last events are raised. Otherwise its reply would make the kernel end the directory's watches
+            // before these events.
             let progress = self.fetched_through.map_or(ReplayProgress::NotFollowing, ReplayProgress::Through);
             self.mounted.replay.publish_progress(progress);
 
@@ -125,7 +126,7 @@ impl Follower {
 }
 
 /// Leave a write out if the previous event of its inode is a write at the same path. One event is enough for both
-/// writes, because both have happened before the first one is replayed.
+/// writes, because both have happened before the first one is raised.
 fn without_repeated_writes(events: &[Event]) -> impl Iterator<Item = &Event> {
     let mut last: HashMap<Ino, &Event> = HashMap::new();
     events.iter().filter(move |event| {

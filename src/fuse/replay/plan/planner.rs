@@ -1,4 +1,5 @@
-//! What a plan needs to know about the present tree: where an event's names are now, and who may be using them.
+//! Helps to raise inotify events for the changes of other mounts: finds out where a changed name is now, and who may be
+//! using it.
 //!
 //! An *event* reports a change that another mount has made. A [*plan*](super) lists the system calls with which a child
 //! of the mount, the *replay process*, repeats that change, so that the kernel raises inotify events. The event has a
