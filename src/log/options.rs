@@ -5,7 +5,7 @@ use keelfs_base::limits::SEGMENT_BYTES;
 /// How a log is laid out and run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Size of new segments. Existing ones keep their size.
+    /// Size of new *segments*, the files of the log. Existing ones keep their size.
     pub segment_bytes: u64,
     /// The most bytes of recent entries that are kept in memory. The cache also limits the number of entries. Entries
     /// that are not durable yet stay in memory even beyond these limits.

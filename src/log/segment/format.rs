@@ -1,4 +1,4 @@
-//! The bytes of a segment file.
+//! The bytes of a *segment*, one of the files in which the log is stored.
 //!
 //! A segment is a sequence of *records*. Most are Raft entries; [`RecordKind`] lists the others, such as the State
 //! record at the start of each segment, and the Seal record, a table of contents that ends a full segment. The

@@ -1,4 +1,4 @@
-//! Finds the records of a segment by their headers, also behind damage.
+//! Finds the records of a *segment*, one file of the log, even if parts of the file are damaged.
 //!
 //! A full segment ends with a *Seal record*, its table of contents. The last segment has none yet, and that of an older
 //! segment may be damaged. A *scan* then walks from header to header: each header gives the length of its record, and

@@ -1,4 +1,4 @@
-//! Reads the table of contents of a segment.
+//! Reads the table of contents of a *segment*, one file of the log.
 //!
 //! When a segment is full, the writer *seals* it. It appends a Seal record, with one *row* for each record that holds
 //! an entry or a body, or that truncates the log. It also writes a *trailer* in the last bytes of the file, which

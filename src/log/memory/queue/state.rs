@@ -63,9 +63,9 @@ pub struct Memory {
     /// The number of spares that the writer has taken from `spares`, and is turning into segments. They still count as
     /// free space of the log.
     pub claimed_spares: u64,
-    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
-    /// half-made spare count neither as free on the disk nor as a spare. [`crate::space`] uses this earlier value so
-    /// that the log's free space does not seem to shrink meanwhile.
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. [`crate::space`]
+    /// uses this value meanwhile. Otherwise the log's free space would seem to shrink, because the blocks of a
+    /// half-made spare count neither as free on the disk nor as a spare.
     pub free_before_allocation: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
@@ -201,8 +201,8 @@ impl Memory {
         Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
     }
 
-    /// Whether the writer has something to record although no job is queued: how far its last sync went, or a new
-    /// committed point.
+    /// Whether the writer must write a mark although no job is queued. That is so if the committed point has changed,
+    /// or if no record says yet how far the last sync went (`has_unproven_sync`).
     pub(super) fn needs_mark(&self, has_unproven_sync: bool) -> bool {
         has_unproven_sync || self.is_committed_changed
     }
