@@ -10,7 +10,7 @@
 //!
 //! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local
 //! file system would simply store such an attribute, and the step would seem to succeed. So the code uses the alias
-//! `keelfs.cas`, without `user.`, which other file systems refuse.
+//! `keelfs.cas`, without `user.`. A keelfs mount accepts that name, and other file systems refuse it.
 
 mod draft;
 mod filter;

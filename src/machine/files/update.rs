@@ -220,8 +220,8 @@ impl Update {
         };
         check_on_keelfs(&file, &self.path)?;
 
-        // A check remembers earlier attempts to recognize a command that rewrites the old content by itself. A missing
-        // file has no old content, so a fresh check will do.
+        // The caller's `FilterCheck` remembers earlier attempts, to recognize a command that edits the file itself.
+        // That needs an old content, which a missing file lacks. So a new `FilterCheck` will do.
         let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
         let new = self.filter(b"", &mut filter_check)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)

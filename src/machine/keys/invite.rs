@@ -1,4 +1,7 @@
-//! Issues the certificate for a new machine, and records it in the CA's directory and in the cluster's ledger.
+//! Invites a new machine: issues its certificate, and packs that into an *invitation*, with which the machine joins.
+//!
+//! So that the certificate can be revoked later, it is recorded in two places: in the CA's directory, and in the
+//! *ledger*, the cluster's record of certificates, of which each node has a copy.
 
 use super::authority::{Authority, StagingDirectory};
 use super::invitation::Invitation;
@@ -13,7 +16,7 @@ use crate::timing::MAJORITY_TIMEOUT;
 use std::path::Path;
 
 /// Creates an invitation, and returns it with the name of its certificate. Without a `name`, an unused one such as
-/// `key-2` is chosen. With a `limit`, the certificate is scoped.
+/// `key-2` is chosen. With a `limit`, the certificate is restricted to a directory, or to reading.
 pub async fn create(
     authority: &Authority<'_>,
     remote: &Remote,

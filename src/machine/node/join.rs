@@ -24,8 +24,9 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// Ends the error message of [`check_address`]: "If they can reach it only once the node runs, use …". In such a
-/// network, step 1 cannot succeed. The user must then reserve a node id with `keelfs member add`, and join with it.
+/// Advice for a network in which the members can reach the new node only once it runs, so that step 1 cannot succeed.
+/// The user must then reserve a node id with `keelfs member add`, and join with that id. In the error message of
+/// [`check_address`], this text follows the word "use".
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.

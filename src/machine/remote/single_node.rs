@@ -1,9 +1,11 @@
 //! The requests of a [`Remote`] that go to the node at one given address, and to no other.
 //!
-//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Its creator
-//! may know the id of the cluster, which is then the *expected* one. Otherwise the addresses may lead to nodes of
-//! several clusters, and the `Remote` *chooses* one of these clusters. A request through `only(address)` is refused by
-//! a node outside the chosen cluster. A request through `initial_client` ignores that choice.
+//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Its
+//! addresses may lead to nodes of several clusters. If its creator has given a cluster id, only that *expected* cluster
+//! is accepted. Otherwise the `Remote` *chooses* one of the clusters that respond.
+//!
+//! Most requests here use `only(address)`, and fail at a node outside the chosen cluster. The requests for the status
+//! and the clock use `initial_client`, and also work at such a node, unless it is outside the expected cluster.
 
 use super::connection::Remote;
 use crate::fs::LogIndex;

@@ -4,9 +4,9 @@
 //! * [`accept`]: each further machine brings an invitation.
 //! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
 //!
-//! `machine.save()` writes the flags of `keelfs setup` to the settings file, where a later setup cannot change them. So
-//! each function checks all that it can before it saves or changes anything. After a failed check, the user can then
-//! repeat `keelfs setup` with other flags.
+//! Each function checks all that it can before it saves or changes anything, so that the user can repeat a failed
+//! `keelfs setup` with other flags. That is no longer possible once `machine.save()` has written the flags to the
+//! settings file, because a later setup cannot change saved flags.
 
 use super::client;
 use super::credentials::ChosenKeys;
@@ -109,8 +109,9 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     if let Some(own) = &node {
         // A node cannot serve with the certificate of a client.
         check_keys(Some(&credentials.keys))?;
-        // An invitation for a witness suits only a node that is a witness. A witness that has not run yet lacks the
-        // mark in its data directory, so if the mark is missing, ask the cluster.
+        // An invitation for a *witness*, a node that keeps only recent file data, suits only a node of that kind. A
+        // witness that has not run yet lacks the mark in its data directory, so if the mark is missing, ask the
+        // cluster.
         if invitation.witness && !witness::is_marked(&own.path) {
             let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
             check_witness(&remote, own).await?;

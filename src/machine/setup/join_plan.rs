@@ -14,7 +14,7 @@ use crate::net::{NodeAddress, NodeId};
 use crate::raft::{MemberChange, NodeKind, TargetRole};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 
-/// A reinstalled machine has lost these two, and nothing else would tell the owner.
+/// A reinstalled machine has lost its nightly backups' settings and its cron job. Nothing else would tell the owner.
 const REMINDER: &str = "if the former machine made nightly backups, turn them on again with `keelfs nightly on` \
                         (docs/nightly.md). Also check that /etc/cron.d/keelfs has its line (docs/operating.md)";
 
@@ -54,10 +54,10 @@ impl JoinPlan {
             if has_never_started && is_of_wanted_kind {
                 return Ok(JoinPlan::Reserved(node));
             }
-            // The new node cannot take this member's id: a member that has started before may have voted or stored
-            // entries, which an empty disk has forgotten, and a reserved member is of the wrong kind here. So the
-            // member must go. A voter is replaced, unless the user has named another node for replacement. A member
-            // without a vote is removed.
+            // This member must go, because the new node cannot take its id. Either the member has started before, and
+            // may have voted or stored entries, which an empty disk has forgotten. Or its id was reserved for the wrong
+            // kind: for a data node instead of a witness, or the reverse. A voter is replaced, unless the user has
+            // named another node for replacement. A member without a vote is removed.
             if entry.voter {
                 replaces = replaces.or(Some(node));
             } else {

@@ -2,7 +2,7 @@
 //! still has the device of a dead mount among these needs a restart.
 //!
 //! A *volume* is a directory of the tree that was mounted for a container to use. In the container's table of mounts,
-//! it has the device of the keelfs mount, and its *root* is that directory. `is_ours` says that a mount is of keelfs.
+//! it has the device of the keelfs mount, and its *root* is that directory.
 //!
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 

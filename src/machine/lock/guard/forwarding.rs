@@ -1,9 +1,11 @@
-//! Handles the signals that the guard gets, and passes them on to the command of `keelfs lock`.
+//! Passes the signals that `keelfs lock` gets on to the command that it runs.
 //!
-//! `keelfs lock`, the *holder*, starts the [*guard*](super), and the guard starts the command's *first process*. A
-//! signal to the holder is meant for the command. For example, the holder gets `SIGTERM`, and passes it to the guard.
-//! The guard sends it to the first process, a shell. The shell ends, and leaves its program as an *orphan*, a child of
-//! the guard. The guard then sends the signal to that orphan too, but only once.
+//! The process of `keelfs lock` is the *holder* of the lock. Its child is the [*guard*](super), in which this file
+//! runs. The guard starts the command's *first process*, and keeps track of all further processes of the command.
+//!
+//! For example, the holder gets `SIGTERM`, and passes it to the guard. The guard sends it to the first process, a
+//! shell. The shell ends, and leaves its program as an *orphan*, which becomes a child of the guard. The guard then
+//! sends the signal to that orphan too, but only once.
 //!
 //! [`PASSED`] are the signals to pass on, and [`STOPS`] are those with which a terminal stops a process group. With
 //! [`TERMINATE_ALL`] and [`KILL_ALL`], the holder orders the guard to end all processes of the command.
@@ -17,8 +19,8 @@ use std::collections::BTreeSet;
 
 impl Guard {
     pub(super) fn begin_killing(&mut self) {
-        // The command's unwritten data must not reach the files once another holder has the lock. Mounts recognize this
-        // name of the guard, and from now on drop the command's dirty pages.
+        // The command's unwritten data must not reach the files once another holder has the lock. So the guard renames
+        // itself. A mount that finds this name in `/proc` drops the command's dirty pages instead of writing them.
         let _ = rustix::thread::set_name(LOST_GUARD_NAME);
         self.is_lost = true;
         self.is_killing = true;

@@ -1,9 +1,13 @@
-//! One *check* of [the loop](super) that restarts the *subjects*, the containers and services that use a mount.
+//! Restarts the containers and services that no longer work with a mount. [A loop](super) in the mount's process
+//! repeats this *check*.
 //!
-//! A subject that holds a dead mount, or has lost a lock, works again only after a restart. A check finds the subjects,
-//! decides on an action for each, and carries out that plan. The *history* of a subject is what earlier checks have
-//! seen and done. The mount is *settling* for a short time after its start or an outage, and a subject that fails in
-//! this time counts as a victim of that event.
+//! A container or service that uses the mount is a *subject*. If it has lost a lock, or still holds an earlier mount
+//! whose process has died, it works again only after a restart. A check finds the subjects, decides on an action for
+//! each, and carries out that plan. The decision also depends on two things:
+//!
+//! * The subject's *history*: what earlier checks have seen and done.
+//! * Whether the mount is *settling*, as it is for a short time after its start or an outage. If a subject fails in
+//!   this time, the start or the outage counts as the cause.
 //!
 //! A subject is ended only when it could start again. So a check does nothing until a majority answers. It also ends
 //! nothing until the bind mounts are *back*: those that `/etc/fstab` makes from directories of the mount must show the
@@ -101,7 +105,8 @@ impl Restarts<'_> {
     fn update_devices(&mut self) -> BTreeSet<Device> {
         let mut devices = dead_mounts::recorded_at(&self.mount.path);
         devices.remove(&self.mount.device);
-        // A mount is *announced* as long as its process runs, and holds a socket that shows this.
+        // The process of each mount announces the mount's device in the name of a socket, which vanishes with the
+        // process.
         let with_running_process = announced_devices();
         let dead = &devices - &with_running_process;
         let has_another_died = !dead.is_subset(&self.dead_devices);
@@ -144,8 +149,8 @@ impl Restarts<'_> {
         (plan, histories)
     }
 
-    /// To detect an outage, this sends a query through the mount's proxy. Regular queries would keep the lease of an
-    /// idle mount alive, so a check calls this only when it is about to act, or to change a history.
+    /// To detect an outage, this sends a query through the mount's proxy. Each query keeps an otherwise idle mount
+    /// renewing the lease of its cache, so a check calls this only when it is about to act, or to change a history.
     fn conditions(&self) -> Conditions {
         if mounts::is_remounting() || manager::is_shutting_down().unwrap_or(false) {
             return Conditions::ShutdownOrRemount;

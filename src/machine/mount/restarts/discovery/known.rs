@@ -1,10 +1,11 @@
-//! The facts from which a [search for subjects](super) starts: what is known about the mount, and the answers of the
-//! *engines*, Docker and Podman.
+//! The facts from which the mount [searches](super) for containers and services that need a restart: what is known
+//! about the mount, and the answers of the container *engines*, Docker and Podman.
 //!
-//! A *subject* is a container or service that uses the mount. If it holds a dead mount, or has lost a lock, it needs a
-//! restart, so the mount searches for subjects in each of its periodic *checks*. A *workload* is a container or service
-//! that has processes. The *history* of a subject is what earlier checks have seen and done. It is stored under the
-//! subject's *key*: something that stays the same over a restart.
+//! A container or service that uses the mount is a *subject*. It needs a restart if it has lost a lock, or still holds
+//! a *dead* mount, whose process has ended. While it has processes, it is also called a *workload*.
+//!
+//! The search is part of a periodic *check*. What earlier checks have seen of a subject and done to it is the subject's
+//! *history*. The history is stored under a *key* that stays the same over a restart, such as the name of a unit.
 
 use crate::fs::{Harm, Ino};
 use crate::machine::error::ExitError;
@@ -27,12 +28,12 @@ pub struct Discovery<'a> {
     pub devices: BTreeSet<Device>,
     /// The lines of fstab that bind a directory of this mount elsewhere.
     pub binds: &'a [FstabLine],
-    /// From when on a container that starts should get the live mount, as time since the boot. A new mount waits until
-    /// all of `binds` show it, but only for a limited time. This is when that wait ended. `None`: it has not ended.
+    /// When the mount became ready for containers, as time since the boot. A new mount is ready once all of `binds`
+    /// show it, or the wait for that has timed out. `None`: the mount still waits.
     pub binds_back_at: Option<Duration>,
     /// The mount is *settling*: it is new, or has just had an outage.
     pub is_settling: bool,
-    /// The workloads with a process that the mount has fenced, and what each has lost.
+    /// The workloads with a *fenced* process, whose changes the mount refuses, and what each has lost, such as a lock.
     pub fenced: BTreeMap<Workload, Harm>,
     /// Asks the cluster whether an inode has been deleted.
     pub is_deleted: &'a dyn Fn(Ino) -> bool,

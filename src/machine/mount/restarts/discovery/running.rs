@@ -1,9 +1,11 @@
-//! Decides whether a *workload*, a container or service that has processes, uses the mount, and whether it works. If it
-//! uses the mount, it is a *subject*, which the mount may restart.
+//! Decides whether a running container or service uses the mount, and whether it needs a restart. For example, a
+//! container needs one if its volume is still on a *dead* mount, whose process has ended.
 //!
-//! For example, a container is faulty if its table of mounts has the device of a dead mount. The *engines* are Docker
-//! and Podman. The *history* of a subject is what earlier *checks* of the mount have seen and done.
-//! The history is stored under the subject's *key*, something that stays the same over a restart: the id of a
+//! A container or service that has processes is a *workload*. If it uses the mount, it is also a *subject*, which the
+//! mount may restart. The facts come from `/proc`, and from the container *engines*, Docker and Podman.
+//!
+//! The mount repeats this *check* periodically, and keeps a *history* of what it has seen of each subject and done to
+//! it. The history is stored under the subject's *key*, something that stays the same over a restart: the id of a
 //! container, the name of a unit, or as a last resort the list of its volumes.
 
 use super::known::{Discovery, Inventory, key_of_container};
@@ -58,9 +60,10 @@ impl Discovery<'_> {
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
-        // The owner can forbid restarts by a label, which only the engine knows. So a container whose engine has not
-        // answered is never ended. But a container that no engine has listed may also belong to neither engine, as one
-        // of Kubernetes may. It lacks an answer only if a request has failed, or if its key names an engine.
+        // A container whose engine has not answered is never ended, because only the engine knows the label by which
+        // the owner can forbid restarts. But a container may also be unlisted because it belongs to neither engine, as
+        // with Kubernetes. So an answer counts as missing only if a request has failed, or if the container's key names
+        // an engine.
         let is_unlisted_container = container.is_none() && workload.unit().is_none();
         let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
         if is_unlisted_container && lacks_answer {
@@ -110,7 +113,8 @@ impl Discovery<'_> {
         }
 
         let began = workload.began()?;
-        // The mount counts as available from `binds_back_at` on, when the wait for its bind mounts ended.
+        // A new mount is ready for containers only when the bind mounts in `/etc/fstab` show it too. `binds_back_at` is
+        // when the wait for that ended.
         let is_older_than_mount = self.binds_back_at.is_none_or(|back_at| began <= back_at);
         // A workload may see the local directory under the mount point, and not the mount.
         let sees_local_directory = match table.local_view(self.device) {
@@ -125,7 +129,8 @@ impl Discovery<'_> {
         let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
 
         // Find the processes that hold a dead mount. Listing their files takes long, so do it only if there is a sign
-        // of a dead mount: a wrong volume, a settling mount, or a workload that has not worked since a mount failed.
+        // of a dead mount: the workload has a wrong volume, the mount is new or has just had an outage (`is_settling`),
+        // or the workload has not worked since a mount failed.
         let is_suspect = has_wrong_volume || self.is_settling || self.histories.get(key) == Some(&History::Awaited);
         let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
         affected.retain(|pid| search.holds_dead_mount(*pid));
@@ -136,7 +141,7 @@ impl Discovery<'_> {
             // The workload has started after the mount, so another start would give it the same wrong volume.
             Some(Fault::LastingVolume)
         } else if affected.iter().any(|pid| search.has_dead_open_file(*pid)) {
-            // The workload has lost open files. The rules kill a workload that has a loss.
+            // The workload has lost open files. For such a loss, the module `rules` has the workload killed.
             Some(Fault::Loss(Harm::DeadMount))
         } else {
             // The workload has lost nothing, so an orderly restart is enough to give it the live mount.
