@@ -1,8 +1,9 @@
 //! When entries were committed, as this node has seen it on its own monotonic clock.
 //!
-//! The leader needs two facts. The time since the last entry says when the next tick is due. And a session may be ended
-//! only if its client could have renewed it, so the leader must know for how long renewals have been possible. Two
-//! events can make the deadlines of all sessions pass while no client can renew:
+//! The leader needs two facts. The time since the last entry says when the next *tick* is due, an entry that only
+//! advances the *cluster time*, in which all deadlines are given. And a session may be ended only if its client could
+//! have renewed it, so the leader must know for how long renewals have been possible. Two events can make the deadlines
+//! of all sessions pass while no client can renew:
 //!
 //! * A *break* is a time of at least [`COMMIT_BREAK_TIME`] without a commit. For example, the network is cut for a
 //!   minute, and afterwards the same node leads again. Its cluster time has continued during that minute. This node

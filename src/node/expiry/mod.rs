@@ -1,21 +1,23 @@
-//! What the leader proposes on its own: expiries and ends of sessions that are due, and ticks.
+//! The leader's task that makes deadlines take effect: it has expired files removed, and expired sessions ended.
 //!
-//! The state machine has no clock, so a deadline takes effect only through an entry. For example, a file's deadline is
-//! 130 s of cluster time. At its next check after that time, [`run`] proposes `Expire { ino, deadline }`. Every node
-//! applies that entry, and removes the file unless the file was renewed meanwhile (`fs/commands/expiry.rs`).
+//! The state machine has no clock, so a deadline takes effect only through an entry. Deadlines are in *cluster time*,
+//! which the leader stamps on each command. For example, a file's deadline is 130 s. At its next check after that time,
+//! [`run`] proposes `Expire { ino, deadline }`. Every node applies that entry, and removes the file unless the file was
+//! renewed meanwhile (`fs/commands/expiry.rs`).
 //!
 //! A session has a deadline too, which its client renews. But a live client may have been unable to renew it, because
 //! the cluster has committed nothing for a while. An *idle* mount, whose session holds nothing, even renews seldom on
 //! purpose. So each check also records when entries were committed (`Commits`), and which sessions were idle
-//! (`IdleSessions`). These records decide whether a session may end, and when the next tick is due.
+//! (`IdleSessions`). These records decide whether a session may end. They also decide when the next *tick* is due, an
+//! entry that only advances the cluster time.
 //!
 //! Invariants:
 //!
 //! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
 //!   entry's own stamp decides again. So a deadline never takes effect before its cluster time. Usually it takes effect
 //!   within one poll interval; a failover or a delegation of the file adds to that.
-//! * While there is a deadline, a cluster without changes gets ticks: entries that only advance cluster time. A new
-//!   leader continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//! * While there is a deadline, a cluster without changes gets ticks. A new leader continues from the last entry, so
+//!   without ticks each change of leader would extend all deadlines.
 //! * An inode cannot expire while it is delegated to a mount. The `Expire` is then refused, and the cluster *recalls*
 //!   the delegation: it asks the mount to return it. [`run`] proposes the expiry again when the delegation has ended.
 //!
@@ -78,9 +80,9 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         may_be_more_due = false;
 
         // `leaders_time` is the cluster time that a proposal would get now, and `None` unless this node leads. It must
-        // be read first, because the process may be suspended between any two of these reads. Beside an older `state`,
-        // a deadline that was renewed meanwhile would seem to have passed. Beside an older `now`, the cluster time
-        // would seem to have jumped.
+        // be read first, because the process may be suspended between any two of these reads. If `state` were older
+        // than `leaders_time`, a deadline that was renewed meanwhile would seem to have passed. If `now` were older,
+        // the cluster time would seem to have jumped.
         let leaders_time = replica.cluster_time();
         let state = replica.state();
         let now = Instant::now();
