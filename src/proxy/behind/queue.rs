@@ -1,4 +1,5 @@
-//! The queue of write-behind: the entries that the cluster has not confirmed yet.
+//! The queue of *write-behind*, with which a client reports a change as done, and sends it to the cluster later. The
+//! queue has the entries that the cluster has not confirmed yet.
 //!
 //! An entry becomes one log entry, and is one of three things: a *grant*, which asks the cluster to delegate inodes to
 //! this client; a list of changes to such inodes; or the *return*, which gives the inodes back. A request carries one
@@ -6,8 +7,9 @@
 //!
 //! For example, a program creates a file, writes to it twice, and then writes to a second file. The first three changes
 //! share an entry, and the two writes even become one if they are adjacent. The last write begins a new entry, because
-//! an entry may write only one file. A written file gets the index of the log entry as its version, and a version must
-//! identify one content: a compare-and-swap relies on that, even if files were renamed.
+//! an entry may write only one file. The reason is that a written file gets the index of the log entry as its version.
+//! If two files had the same version, and one were renamed over the other, a compare-and-swap on that name would miss
+//! the change.
 //!
 //! Invariants:
 //!

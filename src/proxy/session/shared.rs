@@ -1,4 +1,6 @@
-//! The parts of a proxy, and how it submits a command in its session.
+//! How a command is sent to the cluster so that it is executed at most once. The sender is a *proxy*, the object
+//! through which a mount or another client uses the cluster. This file also has the parts that the clones of a proxy
+//! share.
 //!
 //! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
 //! cache, and lets the [`Client`] send the command until there is a result. That may take several *tries*. A refusal of
@@ -9,8 +11,8 @@
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
 //! * A command is *completed* only if it was executed, or certainly will not be. Any other command may still be
-//!   executed late. The cache and the session each guard against that: the cache ends its lease, and the session *gives
-//!   up* the sequence number, so that later lock commands wait until the cluster would refuse it.
+//!   executed late. So the cache then ends its *lease*, its right to answer from memory. And the session *gives up* the
+//!   sequence number, which makes later lock commands wait until the cluster would refuse the late command.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -52,7 +54,7 @@ pub(crate) struct ProxyParts {
     pub(crate) opens: Mutex<OpenInodes>,
     /// Set if this proxy caches answers.
     pub(crate) cache: OnceLock<Arc<Cache>>,
-    /// Notified when the cluster has asked about orphans.
+    /// Notified when the cluster has asked which *orphans*, files without a name, this session still has open.
     pub(crate) orphans_asked: Notify,
     /// Set for a mount: lists the files that its programs have open.
     pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
@@ -84,6 +86,7 @@ impl ProxyParts {
     }
 
     /// Send a command, and wait for its reply. `within`: the only session that may execute the command; `None`: any.
+    /// The future is boxed and not inlined, so that the compiler does not build it again in each crate that awaits it.
     #[inline(never)]
     pub(crate) fn submit(
         &self,
@@ -126,7 +129,8 @@ impl ProxyParts {
             return Err(Refusal::SessionEnded.into());
         }
         // A command that was given up may still be on its way. If that is an unlock, it could release the lock that
-        // this command acquires. So wait until this command's request will make the cluster refuse such late commands.
+        // this command acquires. Each request carries the session's lowest outstanding sequence number, and the cluster
+        // then refuses all lower numbers. So wait until that number is above all that were given up.
         if is_about_locks(command) {
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
@@ -146,8 +150,9 @@ impl ProxyParts {
         }
         match own_change {
             Some(change) if is_every_try_over(&executed) => change.complete(),
-            // This ends the lease. The node sends no invalidations for this client's own commands, so a try that is
-            // executed later would outdate cached answers unnoticed.
+            // Dropping the change without `complete` ends the cache's lease. Otherwise a try that is executed later
+            // would outdate cached answers unnoticed, because the node sends no invalidations for this client's own
+            // commands.
             may_still_be_executed => drop(may_still_be_executed),
         }
 
@@ -199,11 +204,11 @@ impl ProxyParts {
             }
             // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
-            // For a client with a scoped certificate, the node checks each try before it is proposed, and refuses it if
-            // an inode of the command is not within the scope. That can happen although an earlier try was executed:
-            // the command may be a transaction that has removed one of its own directories, or the file may have been
-            // moved out since. `is_swap` marks a compare-and-swap or a transaction. Its caller repeats the update after
-            // a refusal, and so would make the update twice.
+            // `is_swap` marks a compare-and-swap or a transaction. Its caller repeats the update after a refusal, and
+            // would make the update twice if an earlier try was executed. `NoSuchInode` does not rule that out. If the
+            // client's certificate is restricted to a directory, the node refuses each try that names an inode outside
+            // that directory, before any stored reply is consulted. And the inode may have been moved out since the
+            // earlier try, or that try itself may have removed it.
             Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
             // The cluster has deleted the reply for this sequence number, and cannot tell whether a try was executed.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),

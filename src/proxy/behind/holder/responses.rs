@@ -1,9 +1,12 @@
-//! How a delegation begins, is renewed, and ends, as the statuses from the cluster say.
+//! Handles the cluster's responses to a client with *write-behind*, which changes inodes in memory, and sends the
+//! changes later. The client must first borrow these inodes. The loan, a *delegation*, begins, is renewed and ends
+//! here.
 //!
-//! A client with write-behind sends a queue of entries. A *grant* asks the cluster to delegate inodes, of which the
-//! client then keeps copies, the *shadow*. Further entries change these inodes, and the *return* gives them all back.
+//! The client sends a queue of entries. A *grant* asks for inodes, further entries change them, and the *return* gives
+//! them all back. Meanwhile the client keeps copies of the inodes, the *shadow*.
+//!
 //! The cluster *confirms* each request with a *status*, which describes the delegation after the request. The status
-//! also reports a *recall*: another client waits for the return. The [parent](super) has an example.
+//! may also report a *recall*: another client waits for the return. The [parent](super) has an example.
 
 use super::delegation::{Delegation, Phase};
 use super::state::Holder;
@@ -14,8 +17,9 @@ use keelfs_base::timing::SHADOW_VALID_TIME;
 use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, Ino, LogIndex, Queued, QueuedStep, SessionId, Shadow};
 use std::time::{Duration, Instant};
 
-/// The client gives its queued changes their file times itself, from an estimate of the leader's clock. These times may
-/// be so far ahead of the leader's clock in the last status. That is a quarter below the cluster's limit, as a margin.
+/// The client gives its queued changes their file times itself, from an estimate of the leader's clock. This is the
+/// most by which these times may be ahead of the leader's clock in the last status. It is three quarters of the
+/// cluster's limit, which leaves a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// When a request was first sent, by two clocks.
@@ -132,7 +136,8 @@ impl Holder {
 
     /// Drop the delegation with its shadow, and the plans for further grants.
     fn forget_delegation(&mut self) {
-        // The client that has recalled the delegation can go on only now.
+        // After a recall, this client borrows nothing for a while, to give the other client a turn. That client can go
+        // on only now, so let the pause begin again.
         if self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled) {
             self.policy.restart_suspension(Instant::now());
         }
