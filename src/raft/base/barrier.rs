@@ -4,9 +4,10 @@
 //! gets the lock. A's write must not be executed now. A *barrier* is such a moment, at which a lock was taken from a
 //! holder whose changes may still be in flight.
 //!
-//! Each attempt of a command carries the newest cluster time that its client has heard of. The leader does not propose
-//! the command if that time is too long ago, or before the last barrier. The leader's response then contains a newer
-//! time. If the program that made the call is still waiting, the client sends the command again with that time.
+//! The leader *stamps* each command with its clock, the *cluster time*. Each attempt of a command carries the newest
+//! cluster time that its client has heard of. The leader does not propose the command if that time is too long ago, or
+//! before the last barrier. The leader's response then contains a newer time. If the program that made the call is
+//! still waiting, the client sends the command again with that time.
 
 use keelfs_base::timing::COMMAND_AGE_NS_MAX;
 use keelfs_fs::{ClusterTime, Command};

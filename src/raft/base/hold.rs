@@ -1,5 +1,7 @@
-//! The *hold* of the format: the owner's order not to raise the format of the state, so that all nodes can still return
-//! to the earlier release.
+//! Lets the owner keep an upgrade reversible.
+//!
+//! Once all nodes run a new release, the leader raises the *format*, the version of the replicated state. An earlier
+//! release cannot read the new format. The *hold* is the owner's order not to raise it.
 //!
 //! The hold is an extended attribute of the tree's root. So it is replicated, outlasts the replacement of any node, and
 //! is nothing new to an earlier release. Its name begins like those of the nightly backup's records, because released

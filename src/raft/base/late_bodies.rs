@@ -1,9 +1,11 @@
-//! The bodies of commands that the leader has refused because they arrived too late.
+//! Keeps the data, or *body*, of a write that the leader has refused as too late, so that the client need not send the
+//! data again.
 //!
-//! The leader refuses an attempt that was sent before the last [barrier](super::barrier), and the client then sends the
-//! command again. But on a slow link, a large body may travel for longer than the time between two barriers, so every
-//! attempt would be late. The leader therefore keeps the body of a late attempt. The client repeats only the command,
-//! which is small and arrives quickly.
+//! A delayed write must not take effect after its sender has lost a lock. So the leader refuses an attempt that was
+//! sent before the last [*barrier*](super::barrier), a moment at which a lock may have been taken from its holder. The
+//! client then sends the command again. But on a slow link, a large body may travel for longer than the time between
+//! two barriers, so every attempt would be late. The leader therefore keeps the body of a late attempt. The client
+//! repeats only the command, which is small and arrives quickly.
 
 use bytes::Bytes;
 use keelfs_fs::{Request, Sequence, SessionId};

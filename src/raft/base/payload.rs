@@ -25,9 +25,9 @@ const FORMAT: u8 = 2;
 
 /// The content of an entry as it is stored, without the body. `keelfs log` shows it.
 ///
-/// A command is a [`Stamped`]: the cluster time, the wall-clock time, and the request. Decoding always gives that type.
-/// But the leader encodes the request before it takes the two times. So [`stamp`] encodes a `Recorded` whose `C` is
-/// only the pair of times, and appends the bytes of the request. `C` does not affect the other variants' encoding.
+/// `C` is normally a [`Stamped`]: the cluster time, the wall-clock time, and the request. The parameter exists for
+/// [`stamp`], because the leader encodes the request before it takes the two times. `stamp` encodes a `Recorded` whose
+/// `C` is only the pair of times, and appends the encoded request. The result decodes as a `Stamped`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.

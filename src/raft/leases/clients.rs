@@ -1,7 +1,9 @@
-//! The clients, usually mounts, that cache answers of this node under a lease.
+//! Tells the clients of this node, usually mounts, what to drop from their caches. A client may cache answers only
+//! while it has a *lease* from this node, which it renews again and again.
 //!
-//! An entry counts as heard by this node only when each such client has dropped what the entry touches from its cache.
-//! For example, entry 42 writes to a file:
+//! A change must not become visible while a cache still has an older answer. So the leader waits until this node has
+//! *heard* the entry: until each client with a lease has dropped what the entry *touches*, that is, may change. For
+//! example, entry 42 writes to a file:
 //!
 //! 1. The entry arrives, and is queued as pending ([`Clients::add`]).
 //! 2. The client asks to renew its lease. The response tells it to drop the file's inode, and says that this covers the

@@ -2,7 +2,8 @@
 //!
 //! The numbers come from two sources:
 //!
-//! * A node that installs a Raft snapshot knows how many bytes of bodies it must still fetch ([`Copying`]).
+//! * A node that installs a Raft snapshot knows how many bytes of *bodies*, the file data, it must still fetch
+//!   ([`Copying`]).
 //! * The leader knows how many bytes of entries each follower lacks ([`CatchingUp::record_lags`]).
 
 use keelfs_net::NodeId;

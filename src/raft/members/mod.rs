@@ -9,7 +9,7 @@
 //! * [`changes`] decides which changes of the membership are safe.
 //! * [`disks`] decides whether the members have space for a command.
 //! * [`downtime`] lets a new leader learn from the members how much time has passed without a leader.
-//! * [`retention`] says which bodies this node must keep, which are fewer on a witness.
+//! * [`retention`] says which file data this node must keep. Some nodes, the *witnesses*, keep only recent data.
 
 pub mod admission;
 pub mod catching_up;

@@ -1,9 +1,12 @@
-//! Which bodies this node must keep. A data node keeps all *live* bodies, to which some file refers. A witness keeps
-//! only the live bodies above the *horizon*, the log index up to which enough data nodes have them
-//! (`replica::witnesses`).
+//! Which file data this node must keep.
 //!
-//! The state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too old in two
-//! cases:
+//! File data is stored in the *bodies* of log entries. A *data node* keeps every body that some file still uses. A
+//! *witness* votes too, but keeps such a body only until enough data nodes have it. The *horizon* is the log index up
+//! to which that is the case (`replica::witnesses`). With the horizon at 500, a witness needs only the bodies from 501
+//! on.
+//!
+//! The replicated state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too
+//! old in two cases:
 //!
 //! * A witness with a full disk cannot store the entry that raises the horizon, and so could never free space.
 //! * A new witness may get a Raft snapshot from before it was added, and would take itself for a data node.

@@ -5,7 +5,7 @@
 //! ended, openraft waits for a further election timeout, in case the leader is only slow.
 //!
 //! But a leader whose machine refuses connections, or runs a new process, has ended. Then the voters campaign as soon
-//! as the voter lease has ended. They take turns, and witnesses come last.
+//! as the voter lease has ended. They take turns. *Witnesses*, which keep only recent file data, come last.
 //!
 //! A mistaken campaign deposes no working leader. Each campaign begins with a *pre-vote*, which asks the voters whether
 //! they would elect this node, and raises no term. A voter that still hears from a leader says no.
@@ -30,9 +30,9 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // `election_max` is both the longest election timeout and the length of the voter lease.
     let voter_lease = timing.election_max;
     parts.admission.admitted().await;
-    // This loop polls, so that the leader's messages need not wake it. A new leader may be elected and fall silent
-    // during one sleep. But this node may campaign only a voter lease after that leader's last message, and no sleep is
-    // much longer than a voter lease. So polling hardly delays the campaign.
+    // This loop polls, so that the leader's messages need not wake it. Polling hardly delays a campaign, even if a new
+    // leader is elected and falls silent during one sleep. This node must wait for a voter lease after that leader's
+    // last message anyway, and no sleep is much longer than a voter lease.
     loop {
         let Some((leader, last_message_at)) = last_message_of_leader(&parts) else {
             sleep(timing.election_min).await;

@@ -72,16 +72,16 @@ pub const FORMAT_READ: u8 = 14;
 /// cluster time of the last stamp that the receiver has seen, plus the time that has passed since then. `None`: the
 /// receiver's last stamp is not of that term.
 pub const TIME_PASSED: u8 = 15;
-/// A node that serves reads asks the leader for a [lease](crate::leases) or returns it, and reports which entries it
-/// has heard. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
+/// A node that serves reads asks the leader for a [lease](crate::leases) or returns it, and reports for which entries
+/// it and its clients have stopped giving older answers. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
 /// The leader asks a data node how far its snapshot reaches, to decide how far the horizon ([`HORIZON`]) may rise.
 /// Request: the index that the leader wants covered. If the receiver has applied that entry and its newest snapshot
 /// ends earlier, the receiver begins another snapshot. Response: the index of the newest finished snapshot.
 pub const COVERED: u8 = 17;
-/// The leader tells a witness the *horizon*: the index up to which witnesses may free all bodies, because the snapshots
-/// of enough data nodes cover these entries. Request: the horizon, as a committed entry has set it. The response is
-/// empty.
+/// The leader tells a *witness*, a node that keeps only recent file data, the *horizon*. That is the index up to which
+/// witnesses may free all bodies, because the snapshots of enough data nodes cover these entries. Request: the horizon,
+/// as a committed entry has set it. The response is empty.
 pub const HORIZON: u8 = 18;
 /// A node with a full disk asks which bodies it may free. Request: the indexes of entries. Response: those of the
 /// entries that the receiver has applied, and whose bodies are *dead*, which means that no file refers to them.

@@ -1,9 +1,12 @@
-//! Makes the rewrites, one at a time: the leader reads the data from its log, proposes it as a new body, and pauses.
+//! [Defragments](super) files, one range at a time.
 //!
-//! A *rewrite* [defragments](super) a file, by replacing many extents with one. A periodic *scan* finds the *windows*,
-//! ranges of about one mebibyte, that are worth it, and the *tracker* remembers them. The *gain* of a rewrite is the
-//! bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is *urgent* if its gain is at
-//! least [`URGENT_GAIN_PERCENT`] percent of the bytes that it writes.
+//! File data is stored in the *bodies* of log entries, so a file that was written in small pieces consists of many
+//! extents. In a *rewrite*, the leader reads such pieces from its log, and proposes them as one new body, which
+//! replaces them. Then it pauses. A periodic scan has found the *windows*, ranges of about one mebibyte, that are worth
+//! a rewrite, and has put them into `tracker`.
+//!
+//! The *gain* of a rewrite is the bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is
+//! *urgent* if its gain is at least [`URGENT_GAIN_PERCENT`] percent of the bytes that it writes.
 //!
 //! A rewrite takes space before it frees any. So the less space is free, the fewer windows are rewritten.
 
@@ -34,8 +37,8 @@ impl Rewriter<'_> {
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.tracker.due(gain_min) {
-            // `has_space` is about the fullest data node at the last scan. `writable_bytes` is what a majority can
-            // still store now.
+            // Stop only if both signs agree: the last scan has found a disk short of space (`has_space`), and a
+            // majority can now store only a little more (`writable_bytes`).
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
@@ -57,7 +60,8 @@ impl Rewriter<'_> {
         let began = Instant::now();
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
         let bytes = body.len() as u64;
-        // Snapshots of the tree keep the extents that this rewrite replaces in the file, which takes so much memory.
+        // Snapshots of the tree still need the extents that this rewrite replaces. Keeping those extents for the
+        // snapshots takes this much additional memory.
         let snapshot_memory = replica.state().charge_of(&rewrite);
         let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await.map_err(io_error)?;
         // The entry is applied, but the state machine may have refused the command.

@@ -1,15 +1,16 @@
 //! Decides up to which entry the log is purged.
 //!
 //! The entries that the Raft snapshot covers are no longer needed for a restart, so [housekeeping](super) asks openraft
-//! to *purge* them: to remove them from the log, except for their bodies. But the last ones are kept, so that a
-//! follower that was down for a short time can catch up with entries. For example, with a snapshot at entry 5000, the
-//! log is purged up to entry 4000 if the entries are small, and at most up to entry 4900 if they are large.
+//! to *purge* them: to remove them from the log, except for their *bodies*, the file data that they carry. But the last
+//! ones are kept, so that a follower that was down for a short time can catch up with entries. For example, with a
+//! snapshot at entry 5000, the log is purged up to entry 4000 if the entries are small, and at most up to entry 4900 if
+//! they are large.
 //!
-//! openraft panics if an entry is purged before it is applied (its issue 2116). With openraft 0.10.2, housekeeping
-//! cannot cause that. A snapshot covers only applied entries, and openraft never purges beyond the snapshot on request,
-//! and waits until the snapshot exists (`Condition::Snapshot`). Before a purge, openraft also drops any pending replies
-//! to the proposers of the purged entries. As a further margin, the kept entries are counted back from the last applied
-//! entry, should that be before the snapshot.
+//! A purge never reaches an entry that is not applied, on which openraft would panic (its issue 2116). A snapshot
+//! covers only applied entries, and openraft 0.10.2 carries out a requested purge only up to the snapshot, and only
+//! once the snapshot exists (`Condition::Snapshot`). It also first drops any pending replies to the proposers of the
+//! purged entries. As a further margin, `purge_point` counts back from the last applied entry if that is before the
+//! snapshot.
 
 use super::task::Housekeeping;
 
