@@ -1,9 +1,9 @@
-//! A node's part in write-behind.
+//! A node's part in *write-behind*, with which a mount changes inodes in memory, and sends the changes later.
 //!
-//! A mount with write-behind is the *holder* of a delegation of some inodes: it changes them in memory, and queues
-//! entries for the log. There are three kinds of queued entries: a *grant* asks for inodes, a batch of changes modifies
-//! them, and a *return* gives them back. A delegation is identified by the log index of its first grant. The node has
-//! two tasks:
+//! The mount must first borrow these inodes. The loan is a *delegation*, and the mount is its *holder*. The holder
+//! queues entries for the log. There are three kinds of queued entries: a *grant* asks for inodes, a batch of changes
+//! modifies them, and a *return* gives them back. A delegation is identified by the log index of its first grant. The
+//! node has two tasks:
 //!
 //! * It passes the holder's queued entries on to the leader ([`Delegations::flush`]).
 //! * It waits for the holder on behalf of all other clients, which therefore need to know nothing of delegations.
@@ -12,10 +12,10 @@
 //! ([`Delegations::recall_all`]). A learns of the recall, sends the rest of its queue, and returns its inodes. When B's
 //! node has applied that return, it answers B.
 //!
-//! The same waiting serves a second case. A silent mount gets *courtesy*: its session is extended while nobody needs
-//! its locks. A request for such a lock recalls the courtesy like a delegation, and waits for its end. The field
-//! `delegation` of [`Blocked`] then has the number of the mount's session. That number is the log index of the entry
-//! that opened the session, so it is never the id of a delegation.
+//! The same recall also ends a *courtesy*: the cluster lets a silent mount keep its session beyond its deadline, as
+//! long as nobody needs its locks. A request for such a lock recalls the courtesy, and waits for its end. The field
+//! `delegation` of [`Blocked`] then has the number of the mount's session. That number cannot be mistaken for the id of
+//! a delegation, because it is the log index of the entry that opened the session.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -41,9 +41,9 @@ const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
 /// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 
-/// A mount drops from its own cache what its commands touch. So it tells its node in `NameSession` to send no
-/// invalidations for the commands of its session from some sequence number on. Queued entries need no invalidations
-/// either. They get the highest sequence number, which that rule always covers.
+/// The sequence number of all queued entries. It is the highest one, so that the holder gets no cache invalidations for
+/// its own entries. A mount drops from its cache what its own commands touch. So it asks its node (`NameSession`) to
+/// skip the commands of its session from some sequence number on, which always includes the highest number.
 const QUEUED_SEQUENCE: Sequence = Sequence(u64::MAX);
 
 /// Who has sent a `Flush` to this node.
@@ -106,8 +106,8 @@ impl Delegations {
 
         if *last_recalled != blocked.delegation && self.awaits_recall(blocked.delegation) {
             self.propose_recall(blocked, deadline).await?;
-            // A delegation needs one recall in its whole life. But a session keeps its number, and needs another recall
-            // whenever its mount falls silent again. So the recall of a courtesy is not remembered.
+            // The recall of a courtesy is not remembered. A delegation needs only one recall in its whole life. But a
+            // session keeps its number, and needs another recall whenever its mount falls silent again.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;

@@ -1,7 +1,8 @@
 //! The poll of open files: a node finds out which files are open on the mounts that use it.
 //!
 //! A node cannot send requests to its mounts. It can only put a question into a response, and uses the response to a
-//! request that each mount sends once a second anyway: the request for the list of orphans.
+//! request that each mount sends once a second anyway: the request for the list of *orphans*, the deleted files that
+//! may still be open.
 //!
 //! 1. The node starts a *poll*, which lasts two seconds.
 //! 2. During the poll, each response with the orphans also asks the mount to send `ReportOpenFiles`.

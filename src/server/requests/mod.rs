@@ -10,8 +10,9 @@
 //! * `wait_ms`: how long the client waits for the response.
 //! * `client_time`: the newest cluster time that the client of a command knows. The leader refuses the command as
 //!   *late* if that time is too old. `None`: the request carries no time.
-//! * `holder`: the session of a reading client that holds a delegation, and must not wait for its own delegation.
-//!   Otherwise it is session 0, which here and elsewhere means "no session".
+//! * `holder`: the session of a reading client that has borrowed inodes for write-behind. A read normally waits until
+//!   borrowed inodes are returned, but not for those of this session. For other clients the value is session 0, which
+//!   here and elsewhere means "no session".
 //!
 //! This file has the decoding and the `match`. `parts` defines the [`Server`], and `waiting` limits how long a request
 //! waits. The handlers are in `commands`, `reads`, `watches`, `sessions` and `admin`.
@@ -41,7 +42,8 @@ use std::net::SocketAddr;
 use waiting::within;
 
 impl Server {
-    /// Answer one message, within the time that it allows. `from` is the sending node, or `None` for a client.
+    /// Answer one message, within the time that it allows. `from` is the sending node, or `None` for a client. The
+    /// future is boxed for the same reason as that of `answer`.
     #[inline(never)]
     pub fn handle(&self, from: Option<NodeId>, message: Message) -> BoxFuture<'static, Message> {
         let server = self.clone();
