@@ -1,4 +1,5 @@
-//! Limits the memory that all cs733 clients together use for large contents.
+//! Limits the memory that the gateway uses for large file contents. The gateway serves files over TCP, in the simple
+//! text protocol cs733.
 //!
 //! A request that is arriving, or a piece of a response that is being sent, can take 1 MiB, and there may be thousands
 //! of clients. So a connection first takes a permit for these bytes from the budget, and waits if the budget is used

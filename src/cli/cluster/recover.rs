@@ -1,8 +1,8 @@
 //! Recreates the missing `cluster.toml` of a trial cluster, which `keelfs cluster` runs on one machine.
 //!
 //! The data directory of each node still has the node's id, its address and the cluster's id. The other settings were
-//! only in the lost file: the places and options of the mounts, and the ports for the cs733 protocol and for metrics.
-//! They are now taken from the arguments of `keelfs cluster start`, or get their defaults.
+//! only in the lost file: the places and options of the mounts, and the ports for the text protocol cs733 and for
+//! metrics. They are now taken from the arguments of `keelfs cluster start`, or get their defaults.
 
 use super::layout::{default_cs733_address, mounts_or_default};
 use crate::cli::args::StartArgs;

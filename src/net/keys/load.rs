@@ -1,8 +1,8 @@
 //! How a certificate directory becomes [`Keys`]: its files are parsed and checked, and TLS is configured with them.
 //!
 //! The keys of a process are its certificate, its private key, the CAs that it trusts, and its copy of the [`Ledger`],
-//! the cluster's record of certificates. The ledger starts with the revocations in two files of the directory:
-//! `revoked.pem` comes from the CA, and in `ledger` this machine has saved what it learned from the nodes.
+//! the cluster's record of certificates. The ledger starts with the revocations in two files of the directory. The file
+//! `revoked.pem` comes from the CA. The file `ledger` has the revocations that this machine has learned from the nodes.
 //!
 //! A process checks its own certificate as other processes would. So an expired certificate, for example, fails the
 //! start, instead of every later handshake.
@@ -48,8 +48,8 @@ impl Keys {
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
         keys.merge_into_ledger(store::read(directory)?);
-        // `Keys::new` has taken the revocations of `revoked.pem`, and `store::read` those of the file `ledger`. So all
-        // are on disk already. A save is skipped as long as their *digest*, a hash, equals `saved_digest`.
+        // All revocations in the ledger have just been read from the disk, so they need no save. A save is skipped as
+        // long as their *digest*, a hash, equals `saved_digest`.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
