@@ -39,8 +39,9 @@ impl State {
     fn check_against(&self, newer: &State) -> Result<(), Broken> {
         let State { inodes, dentries, extents, xattrs, derived, .. } = self;
 
-        // `diff_is_complete` tests that the items in which two maps differ account for the difference between their
-        // sums. The sums of `newer` are checked already, so the sums of this tree are then right too.
+        // Check the sums without hashing all items. `diff_is_complete` tests that the items in which two maps differ
+        // account for the difference between their sums. The sums of `newer` are checked already, so the sums of this
+        // tree are then right too.
         let sums_agree = [
             inodes.diff_is_complete(&newer.inodes),
             dentries.diff_is_complete(&newer.dentries),

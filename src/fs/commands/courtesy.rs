@@ -58,9 +58,11 @@ impl State {
         self.allows_idling() && self.deserves_courtesy(session) && !self.holds_anything(session)
     }
 
-    /// An idle mount is overdue most of the time, although it is alive. So its session must hold none of these:
+    /// Whether the session holds something that forbids idling. An idle mount is overdue most of the time, although it
+    /// is alive. So its session must hold none of these:
     ///
-    /// * A delegation or a lock, because any client that asked for one of them would end the session.
+    /// * A lock, or a *delegation* (inodes that are reserved for its write-behind), because any client that asked for
+    ///   one of them would end the session.
     /// * An orphan that it may have open (`holds_of`), because the orphan is not deleted until the mount reports.
     /// * The record of a fenced program, because `keelfs status` hides those records while a mount is overdue.
     fn holds_anything(&self, session: SessionId) -> bool {

@@ -1,8 +1,9 @@
-//! Removing a file at its deadline, or, if the file is ephemeral, at the end of its session.
+//! Removes a file at its deadline. An *ephemeral* file belongs to a client's session, and is removed when that ends.
 //!
-//! `SetExpiry` stores a deadline in the inode. When the deadline has passed, the leader proposes `Expire`
-//! (`node/expiry`), and [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose
-//! deadline was 130 s, but a renewal enters the log first. `Expire` then finds another deadline, and does nothing.
+//! `SetExpiry` stores a deadline in the inode. A deadline is a *cluster time*: a value of the monotonic clock with
+//! which leaders stamp each log entry. When the deadline has passed, the leader proposes `Expire` (`node/expiry`), and
+//! [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose deadline was 130 s, but
+//! a renewal enters the log first. `Expire` then finds another deadline, and does nothing.
 //!
 //! Invariants:
 //!
@@ -12,11 +13,10 @@
 //! * A directory does not expire until it is empty. A *temporary file*, whose deadline comes from a folder for
 //!   temporary files, does not expire until it is unlocked.
 //!
-//! Decision: users may set and read a deadline as a date (`user.keelfs.expires`), but the inode stores a cluster time.
-//! The conversion needs the current date, for which each entry offers two times: `clock`, the leader's wall clock as it
-//! was read, and `wall`, which files get as their mtime, and which is adjusted so that it rises. Both directions use
-//! `clock`. After a leader whose clock was ahead, `wall` may stay ahead under correct leaders, so a file could expire
-//! early.
+//! Decision: a date is converted to a cluster time, and back, by the leader's wall clock as it was read (`clock`). That
+//! is needed because users may set and read a deadline as a date (`user.keelfs.expires`). Each entry also has the time
+//! `wall`, which files get as their mtime. But `wall` is adjusted so that it rises, and so may stay ahead after a
+//! leader whose clock was ahead. If the conversion used `wall`, a file could expire early.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
@@ -96,9 +96,10 @@ impl State {
         if (is_due || skips_check) && !self.waits_for_unlock(ino) {
             let setting = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
-            // A program may have opened a temporary lock file just before this expiry. Its lock on the orphan would not
-            // exclude programs that create a new file at the name, so `check_lockable` refuses that lock. It recognizes
-            // the orphan by the deadline from the folder, which `remove_all_names` has cleared. So put that back.
+            // Put back the deadline from the folder, which `remove_all_names` has cleared. By that deadline,
+            // `check_lockable` recognizes an expired temporary file, and refuses to lock it. Otherwise a program that
+            // opened a lock file just before this expiry could lock the orphan, while another program locks a new file
+            // at the same name.
             self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)

@@ -8,9 +8,9 @@
 //!
 //! * It checks everything before its first change, or works on a clone of the state. So a refused command leaves the
 //!   tree unchanged.
-//! * Its result never changes for a released format, because nodes that run different releases apply the same log, and
-//!   their states must stay equal. A new rule therefore applies only from a new format on, as in
-//!   `if self.format >= DRAFTS_FORMAT`.
+//! * Its result never changes within one *format*, the version of the state that rises after all nodes are upgraded.
+//!   Nodes that run different releases apply the same log, and their states must stay equal. A new rule therefore
+//!   applies only from a new format on, as in `if self.format >= DRAFTS_FORMAT`.
 
 pub mod acl;
 pub mod apply;

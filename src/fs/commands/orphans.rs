@@ -11,8 +11,8 @@
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
 //!
-//! A mount with write-behind *borrows* inodes, and queues its changes to them. A queued change may still need such an
-//! inode that has become an orphan. So a session cannot release its hold on an orphan while it has borrowed the orphan.
+//! A session cannot release its hold on an orphan that it has *borrowed*: that is delegated to it for write-behind. The
+//! mount queues its changes to borrowed inodes, and a queued change may still need the orphan.
 //!
 //! This file maintains three maps of the state:
 //!
@@ -133,7 +133,7 @@ impl State {
         for offset in offsets {
             self.remove_extent(ino, offset);
         }
-        // Only a defragmented file, or a copy of one, has an item here (see `rewrite.rs`).
+        // Only a defragmented file, or a copy of one, has an item in `corrections` (see `rewrite.rs`).
         self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);
@@ -144,8 +144,8 @@ impl State {
 
     /// Remove an inode that is no longer an orphan from `last_parents`.
     ///
-    /// After `rm -r`, the last parent of an orphan may be deleted too. To tell where the orphan was, the map then keeps
-    /// an item for that directory. The closure lets the map find such items, which go with the last orphan below them.
+    /// After `rm -r`, the last parent of an orphan may be deleted too. The map then keeps an item for that directory,
+    /// until the last orphan below it goes. The closure tells the map which directories still exist.
     fn forget_last_parent(&mut self, ino: Ino) {
         self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
     }

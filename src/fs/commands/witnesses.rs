@@ -1,9 +1,9 @@
-//! The records about witnesses: voters that keep a body only until enough data nodes have it.
+//! The state's records about *witnesses*: voters that keep file data only until enough *data nodes* have it.
 //!
-//! A witness may free all bodies up to a log index, the *horizon*. It may do so only if enough data nodes keep those
-//! bodies. A data node is sure to keep the bodies in use up to the index of its newest Raft snapshot: the node *covers*
-//! that index. The horizon rises to an index when the data nodes that cover it are a majority of the voters. Then every
-//! majority contains a node that has the bodies.
+//! The file data in a log entry is its *body*. A witness may free all bodies up to a log index, the *horizon*. A data
+//! node *covers* the index of its newest Raft snapshot: it is sure to keep the bodies in use up to there. The horizon
+//! rises to an index when the data nodes that cover that index are a majority of the voters. Then every majority
+//! contains a node that has the bodies.
 //!
 //! The state does not know which members vote, so the leader computes the horizon, and proposes it as a [`Coverage`].
 //!

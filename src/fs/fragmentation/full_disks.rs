@@ -1,10 +1,10 @@
 //! What to defragment on disks that are nearly full.
 //!
-//! A body keeps all its disk space while any of its bytes is used. A *rewrite* copies the used bytes into a new body,
-//! so that the old body can be freed. Usually the leader rewrites one mebibyte of a file at a time. But the extents of
-//! one body may be spread over many such ranges, and the body is freed only when the last of them is rewritten. Nearly
-//! full disks cannot wait for that. So here whole bodies are chosen, and all extents that use them are rewritten
-//! together.
+//! A *body*, the file data in one log entry, keeps all its disk space while any of its bytes is used. A *rewrite*
+//! copies the used bytes into a new body, so that the old body can be freed. Usually the leader rewrites one mebibyte
+//! of a file at a time. But the extents of one body may be spread over many such ranges, and the body is freed only
+//! when the last of them is rewritten. Nearly full disks cannot wait for that. So here whole bodies are chosen, and all
+//! extents that use them are rewritten together.
 
 use super::policy::{GAIN_BYTES_MIN, RewritePolicy, commands, copied};
 use crate::{LogIndex, Rewrite};

@@ -33,13 +33,14 @@ pub(crate) struct Description<'a> {
     /// The oldest format of the state that has the command.
     pub format: u32,
     pub senders: Senders,
-    /// The inodes and names that the command uses. They decide which cached answers the command outdates, and which
-    /// delegations must be returned before the command can be executed.
+    /// The inodes and names that the command uses. They decide which cached answers the command outdates. If one of
+    /// them is *delegated*, which means reserved for a client with write-behind, that client may first have to give it
+    /// back.
     pub operands: Vec<Operand<'a>>,
     /// The command may also change inodes or names that are not among its operands, and only the state tells which.
     /// For example, `CloseSession` deletes the ephemeral files of the session.
     pub touches_more: bool,
-    /// The length of the command's body, in bytes.
+    /// The length of the command's *body*, the file data that travels with it, in bytes.
     pub body_length: u64,
     /// The command can add data, inodes or attributes, so it is refused while the disks are full.
     pub grows: bool,
@@ -74,7 +75,7 @@ pub(crate) enum Operand<'a> {
     Read(Ino),
     /// A check of a transaction reads the inode at the name.
     CheckedName(Ino, &'a Name),
-    /// The command may delete this orphan.
+    /// The command may delete this *orphan*, an inode without a name.
     Released(Ino),
     /// The command does not change the inode, but only reports an event about it to watchers.
     Mentioned(Ino),
@@ -316,7 +317,7 @@ impl Command {
             Command::Rewrite(rewrite) => {
                 since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
             }
-            // No inode has the number `Ino::SNAPSHOTS`. It stands for all cached answers about snapshots.
+            // The operand `Ino::SNAPSHOTS` is no real inode. It stands for all cached answers about snapshots.
             Command::Snapshot(command) => {
                 let senders = command.senders();
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)

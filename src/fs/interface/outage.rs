@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first format in which mounts report the programs that an outage has hit.
 ///
-/// From this format on, every mount can also get [courtesy](crate::COURTESY_NS): if the mount is silent, its session
-/// lives on while nobody needs what the session holds. In earlier formats, only a mount with a delegation could.
+/// The same format also gives every mount [courtesy](crate::COURTESY_NS): if the mount is silent, its session lives on
+/// while nobody needs what the session holds. Before, only a mount with a delegation for write-behind got courtesy.
 pub const OUTAGES_FORMAT: u32 = 13;
 
 /// What has happened to a program.
@@ -57,9 +57,9 @@ pub struct Incident {
 impl Incident {
     /// Whether the program is *stranded*: a container or service that does not work until somebody restarts it.
     ///
-    /// A new variant of [`Harm`] would say that plainly, but nodes of earlier releases could not decode it. So a mount
-    /// reports a stranded program with a combination that has no other use: `DeadMount`, and not restarted. With the
-    /// other harms, a program that is not restarted is fenced, but no program is ever fenced because of a dead mount.
+    /// A mount reports a stranded program as `DeadMount`, and not restarted. That combination is unambiguous: "not
+    /// restarted" otherwise means fenced, and no program is ever fenced because of a dead mount. A new variant of
+    /// [`Harm`] would be plainer, but nodes of earlier releases could not decode it.
     ///
     /// The details are in `program.name`: the name of the program and what is wrong, then a semicolon, and then advice.
     pub fn is_stranded(&self) -> bool {

@@ -132,8 +132,8 @@ fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iter
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
-    // `is_lasting` is false for an inode that will disappear by itself, but also for an orphan. An orphan does not
-    // count as transient, so an inode that has a name in only one tree is never left out.
+    // An inode is *transient* if it has a name, and will disappear by itself. `is_lasting` alone would not do, because
+    // it is also false for an orphan. An inode that has a name in only one tree must not be left out.
     let is_transient =
         |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
     changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))

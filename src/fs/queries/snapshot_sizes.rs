@@ -3,7 +3,7 @@
 //! A snapshot shares its maps with the next newer tree, which is the following snapshot or the live tree. The maps
 //! store their items in [*runs*](crate::state::packed_map) of up to 32 neighbours, and a change copies the whole run of
 //! the changed item. So a snapshot costs memory only for the runs in which the two trees differ. It costs disk space
-//! for the bodies that the live tree no longer uses.
+//! for its *bodies*, the file data in log entries, once the live tree no longer uses them.
 //!
 //! Every node keeps every snapshot, so too many snapshots would exhaust the memory of all nodes together. The cluster
 //! therefore limits that memory, and all nodes must agree on when the limit is reached. Measured memory differs between
@@ -72,7 +72,7 @@ impl State {
     /// For each spared snapshot, the bytes of its data that the live tree no longer uses. Other snapshots may have the
     /// same data.
     pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
-        // Old formats spare no snapshot when they delete early. In a cluster with such a format, this set is empty.
+        // This set is empty if the cluster's format is older than the rule that spares snapshots.
         let spared = self.spared_snapshots(None);
         let kept = self.kept_bodies(lengths);
         let bytes_in = |tree: &State| {
@@ -83,8 +83,8 @@ impl State {
         snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
     }
 
-    /// How much of the memory limit defragmentation may still use. It replaces extents that snapshots share,
-    /// and so raises their charges. The last quarter of the limit is left to the changes of clients.
+    /// How much of the memory limit defragmentation may still use. Defragmentation replaces extents that snapshots
+    /// share, and so raises their charges. The last quarter of the limit is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;
         let usable = limit.saturating_sub(limit / 4);

@@ -1,8 +1,9 @@
 //! Which bodies in the log still have data of files.
 //!
-//! A node may free the body of an entry once no extent points into it, in the live tree or in any snapshot. For
-//! example, entry 41 has written a file, which was deleted after a snapshot was taken. The body of entry 41 stays until
-//! that snapshot is deleted too.
+//! A *body* is the file data that a log entry carries. A file consists of *extents*, each of which points into a body.
+//! A node may free a body once no extent points into it, in the live tree or in any snapshot. For example, entry 41 has
+//! written a file, which was deleted after a snapshot was taken. The body of entry 41 stays until that snapshot is
+//! deleted too.
 //!
 //! Each *tree*, the live one and that of each snapshot, is a [`State`] of its own. Its index `derived.bodies` maps the
 //! log index of each body that the tree uses to the total length of the extents that point into that body.

@@ -19,8 +19,8 @@ impl State {
     }
 
     /// How long a session may be silent, in nanoseconds. A session can choose that lifetime for itself. Otherwise, if
-    /// the session has a delegation (it has borrowed inodes for write-behind), the delegation says how long its holder
-    /// may be silent. `None` if the session has neither, and so has the default lifetime, [`SESSION_TTL_NS`].
+    /// the session has a *delegation* (inodes that are reserved for its write-behind), the lifetime of the delegation
+    /// applies. `None` if the session has neither, and so has the default lifetime, [`SESSION_TTL_NS`].
     pub fn lifetime(&self, id: SessionId) -> Option<u64> {
         self.lifetimes.get(&id).copied().or_else(|| Some(self.delegations.active.get(&id)?.lifetime_ns))
     }

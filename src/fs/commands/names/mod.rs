@@ -71,8 +71,9 @@ impl State {
         // In a folder for temporary files, a file gets the folder's deadline with its first name. It loses that
         // deadline when it gets a further name elsewhere.
         self.inherit_or_end_folder_deadline(entry, ino, parent);
-        // `keelfs update --rename` writes a nameless file, the *draft*, links it, and renames it over the old file. The
-        // draft is ephemeral from its link to its rename, so that a client that fails in between leaves nothing behind.
+        // `keelfs update --rename` writes a nameless file, the *draft*, links it, and renames it over the old file.
+        // From its link to its rename, a draft is removed if its session ends, so that a failed client leaves nothing
+        // behind.
         self.begin_draft(entry, ino, name);
 
         self.add_name(entry, parent, name, ino);
@@ -135,8 +136,7 @@ impl State {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
         // If that was the last name, the inode has left any folder for temporary files, and loses the deadline that it
-        // had from the folder. If the inode is removed because it has expired, `expire` puts the deadline back
-        // afterwards. The deadline then marks the orphan as expired, so that `check_lockable` refuses new locks on it.
+        // had from the folder. (`expire` restores the deadline of an expired inode afterwards, and says why.)
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }

@@ -52,18 +52,19 @@ pub enum Item {
     Lifetimes(Vec<(SessionId, u64)>),
     /// How far the write-behind queue of each session has been applied. Since format 9.
     Queues(Vec<(SessionId, Queue)>),
-    /// The sessions that have borrowed inodes for write-behind. Since format 9.
+    /// The sessions to which inodes are *delegated*: reserved, so that the client can queue its changes (write-behind).
+    /// Since format 9.
     Delegations(Vec<(SessionId, Delegation)>),
-    /// The inodes that each session has borrowed, and the directories above them. Since format 9.
+    /// The inodes that are delegated to each session, and the directories above them. Since format 9.
     Shares(Vec<((Ino, SessionId), Share)>),
     /// The numbers that concern all snapshots of the tree, such as their memory limit, and the schedules by which
     /// snapshots are taken. Since format 10.
     Schedules(Counters, Vec<(Name, Schedule)>),
     /// Begins one snapshot of the tree. Since format 10.
     Snapshot(SnapshotRecord),
-    /// In what the tree of the preceding `Snapshot` differs from the next newer tree. Since format 10.
+    /// How the tree of the preceding `Snapshot` differs from the next newer tree. Since format 10.
     Older(Vec<Older>),
-    /// The delegations that have ended without being returned. Since format 11.
+    /// The delegations that ended before their clients gave them back, so that changes may be lost. Since format 11.
     Losses(Vec<Loss>),
     /// Defragmentation changes a file's extents but not its content. The file's *correction* is added to the hash of
     /// the extents, so that this hash (the fingerprint) stays as it was. Since format 12.
