@@ -79,8 +79,9 @@ impl Adapter {
         // The reply may let the kernel cache a name. The mount keeps a record of each such name, which must not expire
         // while the reply is still unsent. Dropping the guard `sending` marks the reply as sent, even after a panic.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
-        // `waits_for` tells the proxy for which caller the work runs. The work is boxed, because each future that wraps
-        // it would otherwise hold a copy.
+        // `waits_for` names the calling thread to the *proxy*, the mount's client of the cluster, which stops sending
+        // the commands of a killed caller. The work is boxed, because each future that wraps it would otherwise hold a
+        // copy.
         let work = caller.waits_for(Box::pin(work(call)));
         self.start(request, async move {
             let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
@@ -175,8 +176,8 @@ impl Adapter {
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
             // When the caller gets a signal, the kernel interrupts the request, which sets `signal`. The work then
-            // normally cancels the wait, and ends by itself. The timeout counts only from the signal, and only for a
-            // caller in another pid namespace, of which the mount cannot see whether the signal has killed it.
+            // normally cancels the wait, and ends by itself. The timeout is only for a caller in another pid namespace,
+            // where the mount cannot see whether the signal has killed it. It counts from the signal.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

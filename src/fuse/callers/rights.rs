@@ -69,8 +69,8 @@ fn capabilities_that_grant(file: &Attributes, wanted: u32) -> u64 {
 }
 
 /// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel. If
-/// `/proc` does not show the thread, only the group of the request counts. Otherwise the thread's supplementary groups
-/// count too, even if the request has another user's credentials.
+/// `/proc` does not show the thread, only the group of the request counts. If it does, the thread's supplementary
+/// groups count too, even if the request has another user's credentials.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     if credentials.gid == file.gid {
         return true;

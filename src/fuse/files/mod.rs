@@ -7,9 +7,9 @@
 //! | module | contents |
 //! |---|---|
 //! | `handles` `alias` | which inodes the kernel knows or has open; their numbers in snapshots |
-//! | `overlay` | the order between writes and mapped pages |
+//! | `overlay` | recent writes, which the write-back of a mapped page must not undo |
 //! | `closes` | the reports of files that were closed after a change |
-//! | `drafts` | the new files of updates that wait for their rename |
+//! | `drafts` | the new files of `keelfs update --rename` that wait for their rename |
 //! | `prefetch` | when a directory is read ahead |
 //! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
 

@@ -12,9 +12,10 @@
 //! *grant*. Before a change completes, the mount looks for the grants that the change affects:
 //!
 //! * It revokes a grant for attributes with a notification.
-//! * No notification drops a name safely, so the mount only marks the name as *in doubt*. But before the kernel uses a
-//!   name, it checks the permission to search the directory, for which it needs the directory's attributes. The mount
-//!   makes the kernel ask for those, and replies only when the cluster has confirmed the name, or the name has expired.
+//! * It marks a name as *in doubt*, because no notification drops a name safely. The kernel is then kept from using the
+//!   name. Before each use, the kernel checks the permission to search the directory, for which it needs the
+//!   directory's attributes. The mount makes the kernel ask for those attributes, and replies only when the cluster has
+//!   confirmed the name, or the name has expired.
 
 mod attributes;
 pub mod directory_nodes;
@@ -76,9 +77,10 @@ impl KernelCache {
         let directory_nodes = Arc::new(DirectoryNodes::default());
         let notifier =
             Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
-        // With the option `notify`, a helper process repeats the changes of other mounts, to raise inotify events. The
-        // helper's lookups get the names as they were before each change. If the kernel cached those outdated names,
-        // other programs would see them too. A cached name also needs a lease, which only `Linearizable` has.
+        // Names are cached only under a lease, which needs `Linearizable`, and not with the option `notify`. With that
+        // option, a helper process repeats the changes of other mounts, to raise inotify events. Its lookups get the
+        // names as they were before each change. If the kernel cached those outdated names, other programs would see
+        // them too.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),

@@ -87,8 +87,9 @@ impl LockTable {
         owners.sort_unstable();
         owners.dedup();
 
-        // If the file is a database's index, the mount may hold a *claim*: a lock in the cluster on behalf of all its
-        // programs. The claim has an owner of its own. If no program needs the claim any more, release that owner too.
+        // The mount may also hold a *claim* on the file, if it is a database's index: one lock in the cluster on behalf
+        // of all programs of the mount, with an owner of its own. Release that owner too if no program needs the claim
+        // any more.
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);

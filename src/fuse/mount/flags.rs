@@ -22,8 +22,8 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
-        // Write-behind is no flag, and a remount cannot turn it on. It is reported so that the caller can warn of such
-        // an attempt. The table shows only that it is on, and not its time, so the default time stands in.
+        // A remount cannot turn write-behind on, because it is no flag. It is reported so that the caller can warn of
+        // such an attempt. The table shows only that the option is on, and not its duration, so the default stands in.
         write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })

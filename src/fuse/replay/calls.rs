@@ -2,9 +2,9 @@
 //! a system call that repeats the change. The process executes the call on the mount, and so the kernel raises inotify
 //! events.
 //!
-//! This is a separate process, which does not have the FUSE device open. Suppose that a thread of the mount made the
-//! calls, and the mount was killed during one. The thread would wait for its reply until the device is closed, and the
-//! device would stay open until the thread has ended.
+//! The calls need a separate process, which does not have the FUSE device open. If a thread of the mount made the
+//! calls, and the mount was killed during one, the mount could never exit: the thread would wait for its reply until
+//! the device is closed, and the device would stay open until the thread has ended.
 //!
 //! The mount answers the calls without changing anything. But the process keeps nothing open between calls, so that the
 //! mount can be unmounted. The mount point may then lead to another file system, where a call would make a real change.

@@ -50,7 +50,7 @@ impl Losses {
     }
 }
 
-/// The callers that share the program that was read for this thread.
+/// The key under which this thread's program is remembered. It stands for all threads that must have the same program.
 fn key_for(program: &Program, thread: u32) -> CallerKey {
     match program.sid_with_leader() {
         // The program was found through the *leader* of the SID, the process that has called `setsid`.

@@ -15,7 +15,8 @@ use futures_util::future::BoxFuture;
 use keelfs_fs::Ino;
 use keelfs_proxy::Programs;
 
-/// The proxy reports here what happens to its queue, and asks before each change whether the caller has lost changes.
+/// The *proxy*, the mount's client of the cluster, reports here what happens to its queue, and asks before each change
+/// whether the caller has lost changes.
 impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
         // Before the change, `has_lost` below has read the thread's program from `/proc`. If the result is not in

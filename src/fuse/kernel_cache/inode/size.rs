@@ -1,4 +1,5 @@
-//! Which sizes the kernel's *copy* of a file's attributes may have, and how the mount brings it the newest size.
+//! Brings a file's newest size into the kernel's own *copy* of the attributes, for example after another mount has
+//! extended the file.
 //!
 //! For `SEEK_END`, and to read cached pages, the kernel asks the mount for the attributes, but then takes the size from
 //! the copy. The mount's reply updates the copy only when the thread that has asked, the *caller*, runs again. Until
@@ -47,12 +48,13 @@ impl KernelInode {
     /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
     ///
     /// A notification reliably drops pages and raises the size, but it makes the kernel discard the reply. So if the
-    /// caller needs what only the reply can bring, the reply goes alone, unless it is unreliable anyway.
+    /// caller needs what only the reply can bring, such as a smaller size, no notification is sent, unless the kernel
+    /// may discard the reply anyway.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
         let has_grown = is_open && self.may_seem_shorter();
-        // If an older reply is in flight, say with the size 100 while the file has 200 bytes, the kernel would accept
-        // the 100, and then discard the 200.
+        // An older reply in flight must be discarded. Say that it has the size 100, and the file has 200 bytes.
+        // Otherwise the kernel would accept the 100, and then discard the reply with the 200.
         let must_discard_older = has_grown && self.replies.outdated.overlaps(caller);
         let drops_pages = self.has_outdated_pages();
         let update = Update {
@@ -62,8 +64,9 @@ impl KernelInode {
             extend_to: Some(self.newest_size()),
         };
 
-        // During a resize the kernel discards all other replies, and `stat` shows at most the size in the copy. So
-        // raise the size even without `has_grown`: the lower bound may come from a reply that was discarded.
+        // Always raise the size for a `stat` during a *resize*, a truncation or allocation that may extend the file.
+        // The kernel then discards all other replies, and `stat` shows at most the size in the copy. `has_grown` is no
+        // guide here, because `lower_bound` may come from a reply that was discarded.
         let may_be_stat = purpose == Purpose::Unknown;
         if may_be_stat && self.is_resizing(caller) {
             return Some(update);
@@ -74,7 +77,8 @@ impl KernelInode {
             return None;
         }
 
-        // The older reply must go even if the file seems to have shrunk, as when the copy is expected to have 300.
+        // Discard the older reply even if the file has also shrunk, although a notification cannot lower the size. For
+        // example, `self.accepted` has 300 bytes, the older reply 100, and the file 200.
         if must_discard_older && self.has_shrunk() {
             return Some(update);
         }
@@ -134,8 +138,8 @@ impl KernelInode {
 
     /// Record an update of the copy as in flight for this thread. It makes the kernel discard the other replies.
     fn add_invalidating(&mut self, tid: u32) {
-        // The mount delays replies while anything in `invalidating` is in flight, so that time is short. The time in
-        // `all` is long, because `prefers_reply` would leave outdated pages in the cache if it ended too early.
+        // `invalidating` gets the short time, because the mount delays replies until that time ends. `all` gets the
+        // long time: if that ended too early, `prefers_reply` would leave outdated pages in the cache.
         self.replies.invalidating.add(tid, self.now, PROCESS_TIME);
         self.replies.all.add(tid, self.now, LATE_TIME);
     }
@@ -208,8 +212,8 @@ impl KernelInode {
         match self.size.refreshing.take() {
             Some(replied) if is_accepted => self.accept_refresh(&replied, caller),
             // The refresh has failed, or a truncation has cleared `refreshing` meanwhile. A reply to the refresher may
-            // still be in flight, and make the kernel discard the reply to the caller. Under the caller's id it would
-            // count as processed, so record it under an unknown thread.
+            // still be in flight, and make the kernel discard the reply to the caller. Record that reply under an
+            // unknown thread, because the caller's own earlier replies count as processed.
             _ => self.add_invalidating(UNKNOWN_THREAD),
         }
     }
@@ -222,9 +226,9 @@ impl KernelInode {
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
         self.note_invalidation(replied.size, caller);
 
-        // With the reply to a write, the kernel raises the size in the copy to the end of the write. For an append that
-        // began before the refresh, the kernel has computed that end from the old, larger size. So make the replies to
-        // writes wait until the caller has used the new size. They wait for everything in `protected`.
+        // Make the replies to writes wait until the caller has used the new size; they wait for everything in
+        // `protected`. Otherwise an append that began before the refresh would undo it: with the reply to a write, the
+        // kernel raises the size to the end of the write, and it has computed that end from the old, larger size.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
 }

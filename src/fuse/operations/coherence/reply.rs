@@ -9,8 +9,9 @@
 //! * **The content has changed.** A notification drops the cached pages. The size rises only after the
 //!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
 //! * **The file has grown.** If the file is open, a notification raises the size, which also makes the kernel discard
-//!   the replies with a smaller one. A closed file usually needs none, because `stat` returns the size in the reply.
-//!   But while a truncation or an allocation of this mount extends the file, `stat` shows at most the size in the copy.
+//!   the replies with a smaller one. A closed file usually needs no notification, because `stat` returns the size in
+//!   the reply. The exception is while a truncation or an allocation of this mount extends the file: `stat` then shows
+//!   at most the size in the copy, so the notification is sent.
 //! * **The mode, owner or link count has changed**, or a file has shrunk and the caller neither seeks nor reads pages.
 //!   Only the reply can bring the new value. So that reply is *protected* from being discarded: notifications and the
 //!   replies to writes wait until it is processed.
@@ -98,8 +99,9 @@ fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: P
     if let Some(update) = update {
         inode.note_update(update, caller);
     }
-    // The kernel will discard a reply that follows a notification, so `note_reply` must know whether there is one. It
-    // delays a protected reply while notifications, or replies to the writes of other threads, are in flight.
+    // `note_reply` records the reply, and returns until when to delay it: a protected reply waits while notifications,
+    // or replies to the writes of other threads, are in flight. `note_reply` must know whether a notification precedes
+    // this reply, because the kernel then discards the reply.
     let delay_until = inode.note_reply(caller, update.is_some());
     // When another thread processes the reply to its unlink, the kernel subtracts one from the link count in the copy.
     // If this reply brought the lower count first, the link would be subtracted twice.

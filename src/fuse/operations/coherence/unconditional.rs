@@ -8,7 +8,7 @@
 //! 2. The file grows, and a reply to thread B brings the size 200.
 //! 3. A processes its reply, and the copy has the size 100 again.
 //!
-//! So the mount records the reply of step 1, and that of step 2 waits until A has had time to process it.
+//! To prevent that, the mount records the reply to A, and delays the reply to B until A has had time to run.
 //!
 //! The mount can also raise the size in the copy by a *notification*, a message without a request. The notifications
 //! that precede one reply are an *update*. A request holds the inode's *update lock* while it sends them.
@@ -34,8 +34,9 @@ impl Call {
         let is_open = self.is_open(&found);
 
         let update_lock = inodes.note_attributes_then(&found, |inode| inode.lock.clone());
-        // Some values, such as a new mode, reach the copy only by a reply. Such replies to other threads are
-        // *protected*: they go first, or this request's notifications and reply would make the kernel discard them.
+        // Let the *protected* replies to other threads go first. They bring values that reach the copy only by a reply,
+        // such as a new mode. Otherwise this request's notifications and reply would make the kernel discard those
+        // replies.
         self.wait_for_protected(found.ino).await;
         let guard = update_lock.lock_owned().await;
         let (newest, update) = inodes.note_attributes_then(&found, |inode| {

@@ -20,9 +20,9 @@ impl Call {
         // The size that the file has at least afterwards. With `FALLOC_FL_KEEP_SIZE`, the call guarantees none.
         let min_size = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let may_extend = min_size > 0;
-        // While an allocation may extend the file, the kernel discards all other replies about the inode, such as one
-        // with a size to which another mount has extended the file. The guard `_resize` records that period, in which
-        // the mount tells the kernel a larger size by a notification instead.
+        // While the guard `_resize` lives, the mount tells the kernel a larger size by a notification instead of a
+        // reply. That is needed because the kernel discards all other replies about the inode during an allocation that
+        // may extend the file, even a reply which says that another mount has extended it.
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;

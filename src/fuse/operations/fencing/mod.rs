@@ -5,8 +5,8 @@
 //! and the program's next write to `db` must fail.
 //!
 //! A [*holder*](crate::fencing::holders) is a process that relies on a lock of this mount. When the session of that
-//! lock ends, the lock is *lost*. A *handle* is an open file. A program can also change a file through a mapping, whose
-//! *pages* the kernel later writes back. The changes and write-backs that the mount refuses after a loss are *fenced*:
+//! lock ends, the lock is *lost*, and the mount refuses, or *fences*, the changes in this table. A *handle* is an open
+//! file. *Pages* are what a program has changed through a mapping, and what the kernel later writes back.
 //!
 //! | fenced | until | checked in |
 //! |---|---|---|

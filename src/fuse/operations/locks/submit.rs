@@ -1,11 +1,11 @@
-//! Sends a lock command, and saves the log entries of programs that poll a lock.
+//! Sends a lock command, unless its program polls a lock that is still taken.
 //!
 //! A standby program may try a lock for ever, and even a refused command costs a log entry. So after many refusals a
 //! lock counts as *polled*: each try begins with a query, and the command is sent only if that finds no conflict.
 //!
 //! Leaving the command out changes nothing. The query is linearizable, so it finds only conflicts that would refuse the
-//! command. And if the holder's mount has gone silent, the cluster extends that mount's session only until another
-//! client asks for the lock (*courtesy* in docs/architecture-features.md). The query counts as asking too.
+//! command. The query also has the command's side effect: if the holder's mount has been silent beyond its session's
+//! lifetime, asking for the lock ends that session (*courtesy* in docs/architecture-features.md).
 //!
 //! A lock no longer counts as polled once it was found free, because its holder may lock again right after each unlock.
 //! A command that is sent at once can arrive in that short gap, but one that follows a query would always be too late.

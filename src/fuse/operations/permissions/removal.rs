@@ -19,7 +19,8 @@ impl Call {
     /// that it saw at the name, but another mount may have replaced that file since.
     ///
     /// If the caller may not, the error is `ESTALE`, which makes the kernel look up the name and check again. The
-    /// kernel does so only once, so stale attributes must not cause that error.
+    /// kernel retries only once, and a second `ESTALE` would reach the program. So the error must rest on current
+    /// attributes.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {
@@ -66,8 +67,9 @@ impl Call {
         Ok(())
     }
 
-    /// `EPERM` if the sticky bit keeps the caller of a transaction from removing this file. The caller's capability may
-    /// cover the directory but not the file: in a user namespace, it covers only the files whose ids are mapped there.
+    /// `EPERM` if the sticky bit keeps the caller of a transaction from removing this file. Each file needs this check,
+    /// although the directory has passed: in a user namespace, the caller's capability covers only the inodes whose ids
+    /// are mapped there.
     fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {
         if !is_restricted(directory, file, self.credentials.uid) {
             return Ok(());

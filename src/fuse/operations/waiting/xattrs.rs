@@ -5,7 +5,8 @@
 //! remembers those answers, and repeats these *last known* answers during an outage.
 //!
 //! The kernel checks permissions by last known answers too, although another mount may have revoked a permission since.
-//! So a caller that gets one is marked as [*unchecked*](super::unchecked), and the mount checks it again later.
+//! So a caller that gets such an answer is marked as [*unchecked*](super::unchecked), and the mount checks it again
+//! later.
 
 use super::substitute::KeepWaiting;
 use crate::callers::rights::READ;

@@ -7,9 +7,10 @@
 //!
 //! Invariants:
 //!
-//! * Only the state machine lets a swap succeed. The mount may refuse a swap that has already lost, to save an entry.
-//! * Other names in `user.*`, `trusted.*` and `security.*` are stored. The rest is refused with `EOPNOTSUPP`, because a
-//!   stored `system.*` attribute would have no effect.
+//! * Only the state machine lets a swap succeed. To save a log entry, the mount may itself refuse a swap that it knows
+//!   would fail.
+//! * Except for the virtual names, all names in `user.*`, `trusted.*` and `security.*` are stored. The rest is refused
+//!   with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
 //! * The exceptions are `system.posix_acl_access` and `_default`, the ACLs. The kernel checks who may set them and
 //!   whether they are valid, and enforces them. It keeps an ACL as long as it may cache the inode's attributes.
 //! * Setting `security.*` needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for file capabilities. A security module (SELinux,
