@@ -12,8 +12,8 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl Leases {
-    /// Prepare a transfer of leadership. Each lease promises that no other leader is elected while it lasts. So give no
-    /// more leases in this term, and wait until the given ones have ended.
+    /// Prepare a transfer of leadership. Each lease is a *promise* that no other leader is elected while it lasts. So
+    /// give no more leases in this term, and wait until the given ones have ended.
     pub async fn end_promises(&self) {
         let Some(leader) = self.trust.leader() else { return };
         self.trust.stop_promising(leader);

@@ -1,11 +1,13 @@
-//! The data of leases, which arriving entries, readers and the tasks of leases all change.
+//! What this node knows about leases: those that it holds and has given, and how far each log entry has got.
 //!
-//! A [lease](super) lets a node answer reads from its state, and a client from its cache. So no entry may be applied
-//! while a holder of a lease still gives answers that the entry *touches*, which means that it may outdate them.
+//! A [lease](super) lets a node answer reads from its state, and a client from its cache. An entry *touches* the
+//! answers that it may outdate. No entry may be applied while a holder of a lease still gives answers that the entry
+//! touches.
 //!
 //! An entry therefore passes these stages on a node. It is *received* when the log is about to write it, and *examined*
-//! when the node knows what it touches. It is *heard* when the node's clients have dropped that from their caches. A
-//! follower then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply it.
+//! when the node knows what it touches. It is *heard* when the node's clients have dropped those answers from their
+//! caches. A follower then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply
+//! it.
 
 use super::clients::Clients;
 use super::holders::Holders;
@@ -30,9 +32,9 @@ pub(super) struct LeaseTable {
     pub(super) run: u64,
     /// The last entry that this node has reported to the leader as heard. The report may still be on its way.
     pub(super) reported: u64,
-    /// The last entry whose report need not be sent again. A report travels either in a separate request, and counts
-    /// here when the leader has answered, or in the response to an append, and counts here at once. If such a response
-    /// is lost, the next renewal of the lease makes up for the report.
+    /// The last entry whose report need not be sent again. A report in a separate request counts here when the leader
+    /// has answered. A report in the response to an append counts at once: if that response is lost, the next renewal
+    /// of the lease makes up for the report.
     pub(super) delivered: u64,
     /// When new entries must be reported in a separate request, unless the response to an append carries their report
     /// earlier. `None`: at once.
@@ -69,7 +71,7 @@ impl LeaseTable {
     pub(super) fn heard(&self, now: Instant) -> u64 {
         // The deliberate bug reports entries as heard before the clients have dropped what they touch.
         if self.clients.any_has_lease(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
-            // Clients are told only of examined entries. So even if they have confirmed all, they have heard no others.
+            // Clients are told only of examined entries, so no later entry counts as heard.
             let examined = self.touches.examined();
             self.clients.heard(now).map_or(examined, |confirmed| confirmed.min(examined))
         } else {

@@ -5,15 +5,17 @@
 //! format on. [`FORMAT`] is the newest format that this release reads.
 //!
 //! The leader asks every member, learners included, for the newest format that it reads. When all have responded, the
-//! leader raises the state's format to the lowest of these, by a log entry. The earliest releases refuse the question,
-//! so the format stays as it is. Cost: a member that is down delays new features, and nothing else.
+//! leader raises the state's format to the lowest of these, by a log entry. If a member runs one of the earliest
+//! releases, which refuse the question, the format stays as it is. Cost: a member that is down delays new features, and
+//! nothing else.
 //!
 //! There is one exception. A new cluster serves clients as soon as a majority of its founding members runs. If the
 //! leader waited for the other founders, the first clients would lack the new features. So while the cluster has no
 //! files and no sessions, the leader assumes that a founder that has never started will run the leader's release.
 //! Cost: when that founder starts, it needs a release that reads the raised format.
 //!
-//! The owner can [hold](crate::base::hold) the format. The leader then raises nothing.
+//! The owner can [hold](crate::base::hold) the format, so that the nodes can still return to the earlier release. The
+//! leader then raises nothing.
 
 use super::Replica;
 use crate::base::hold::is_format_held;

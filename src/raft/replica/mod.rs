@@ -70,16 +70,17 @@ pub struct ReplicaInner {
     pub(super) start: Start,
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,
-    /// Gives the cluster time for stamps while this node leads.
+    /// While this node leads: gives the *cluster time*, the monotonic time with which each new entry is stamped.
     pub(super) clock: Clock,
     /// Tells whether a client's attempt to send a command has arrived too late, so that the leader must refuse it.
     pub(super) barrier: Barrier,
     /// The bodies of such refused attempts. The client's next attempt then sends only the command, without the body.
     pub(super) late_bodies: LateBodies,
-    /// Locked while the cluster time at the start of a term is determined.
+    /// Locked while a new leader sets `clock`, so that only one proposal does that.
     pub(super) beginning: tokio::sync::Mutex<()>,
     /// Receives the leader's Raft snapshots.
     pub(super) installer: Installer,
+    /// Passes the leader's appends to openraft in the order of their arrival.
     pub(super) append_queue: AppendQueue,
     /// Sends the state to peers whose Raft snapshots are damaged.
     pub(super) exports: Exports,
@@ -88,6 +89,7 @@ pub struct ReplicaInner {
     pub(super) last_verdict: parking_lot::Mutex<Option<SnapshotVerdict>>,
     /// Limits the proposals in flight, with one permit for each byte.
     pub(super) proposed_bytes: Arc<Semaphore>,
+    /// For the metrics: how many bytes this node has defragmented, and how often that has failed.
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
     /// Keeps the leader from raising the *horizon* while it changes the voters. The horizon is the log index up to
@@ -105,9 +107,11 @@ pub struct ReplicaInner {
     pub(super) voter_lease: Duration,
 }
 
-/// The last command that creates a snapshot of the tree, with the leader's *verdict* filled in: whether memory and
-/// disks have room for the snapshot. If delegations block the command, it is proposed a second time, and their mounts
-/// pause until then. Computing a verdict can take long, so the second proposal reuses this one.
+/// The last command that creates a snapshot of the tree, kept so that the leader need not compute its *verdict* twice.
+/// The verdict says whether memory and disks have room for the snapshot, and can take long to compute.
+///
+/// The command is proposed a second time if mounts with write-behind must first send their queued changes. These mounts
+/// pause until the second proposal, so it must be quick.
 #[derive(Clone)]
 pub(super) struct SnapshotVerdict {
     session: SessionId,
@@ -147,8 +151,8 @@ impl Replica {
         }
 
         self.check_running()?;
-        // The closure runs under the lock of openraft's metrics, and building an error takes that lock again. So the
-        // closure only determines the role.
+        // The closure only determines the role, because it runs under the lock of openraft's metrics. Building an error
+        // there would take that lock again, and could deadlock.
         let role = self.parts.metrics.read(|metrics| {
             // A vote is *committed* when its candidate has won. That alone does not show that this node leads, because
             // a former leader still has its committed vote after a restart. So the role is checked too.

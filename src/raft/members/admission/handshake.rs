@@ -1,13 +1,13 @@
-//! The check of another node's process, in the handshake of a connection.
+//! Decides in the handshake of a connection whether the other node may take part in the cluster.
 //!
 //! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
 //! must never take part again, so each end of a connection *admits* or *rejects* the other ([`super`]).
 //!
-//! The process describes its start: its data directory (`instance`), the number of the start (`incarnation`), a random
-//! number of its own (`run`), and where its log ends. This node compares that with the starts that the replicated state
-//! has recorded. A leader also compares it with what the other node has acknowledged. For example, node 3 has
-//! acknowledged the committed entry 90, and starts again with a log that ends at entry 70. Its disk must be an old
-//! copy, so the process is rejected.
+//! The other node's process describes its start: its data directory (`instance`), the number of the start
+//! (`incarnation`), a random number of its own (`run`), and where its log ends. This node compares that with the starts
+//! that the replicated state has recorded. A leader also compares it with what the other node has acknowledged. For
+//! example, node 3 has acknowledged the committed entry 90, and starts again with a log that ends at entry 70. Its disk
+//! must be an old copy, so the process is rejected.
 
 use super::{AdmissionControl, Process};
 use crate::members::progress;

@@ -30,15 +30,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Replica {
     /// Leader only: make a change. On return it is committed.
+    ///
+    /// The future is boxed and the function is not inlined, so that other crates do not compile this code again.
     #[inline(never)]
     pub fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<MemberChanged, MemberError>> {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
-                // A released variant cannot get further fields, so three variants add a node. `Add` has the node's IP
-                // address. `AddNamed` has a `place`, an address that may have a host name. `AddAs` also chooses the
-                // `kind`, data node or witness; `None` means the default. The node joins as a learner, and `becomes` is
-                // the role that it gets when it has caught up.
+                // Three variants add a node, because a variant that earlier releases decode cannot get further fields.
+                // `Add` has the node's IP address. `AddNamed` has a `place`, an address that may have a host name.
+                // `AddAs` also chooses the `kind`, data node or witness; `None` means the default. The node joins as a
+                // learner, and `becomes` is the role that it gets when it has caught up.
                 MemberChange::Add { address, name, becomes } => {
                     self.add(&view, address.into(), name, becomes, None).await
                 }
@@ -49,7 +51,7 @@ impl Replica {
                 MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
                 MemberChange::Promote { node } => {
                     view.may_promote(node)?;
-                    // `instead` would name a member that leaves in the same step. This promotion replaces nobody.
+                    // `instead: None`: no member leaves in the same step.
                     self.make_step(&view, MembershipStep::Promote { node, instead: None }).await?;
                     Ok(MemberChanged::Promoted(node))
                 }
