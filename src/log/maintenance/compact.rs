@@ -1,10 +1,11 @@
 //! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
 //!
-//! A body is *live* while it is in use, and *dead* afterwards. The space of a large dead body is released in place, by
-//! a hole. Small dead bodies keep their blocks as long as anything in their segment is live. For example, a segment of
-//! 64 MiB holds thousands of small files, and all but one are deleted. Compaction reads and verifies the live bodies of
-//! such a segment, and appends them to the log as *imports*: records with a body but no entry. The log's index in
-//! memory then points to the new copies. When these are durable, the old segment is removed.
+//! The log consists of files, the *segments*, and a *body* is the file data in a log entry. A body is *live* while it
+//! is in use, and *dead* afterwards. The space of a large dead body is released in place, by a hole. Small dead bodies
+//! keep their blocks as long as anything in their segment is live. For example, a segment of 64 MiB holds thousands of
+//! small files, and all but one are deleted. Compaction reads and verifies the live bodies of such a segment, and
+//! appends them to the log as *imports*: records with a body but no entry. The log's index in memory then points to the
+//! new copies. When these are durable, the old segment is removed.
 //!
 //! Only *unused* segments are compacted: those that hold no entry of the Raft log any more.
 //!
@@ -142,10 +143,10 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 impl Shared {
     /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
     ///
-    /// The log has a reserve of a few empty segments for a full disk. Votes depend on the *last resort*: the last of
-    /// these segments, also after the writer has begun to fill it. Compaction must not use up the last resort, because
-    /// it may not win a whole segment back. If the compacted segment has holes, its removal frees fewer bytes than a
-    /// new segment needs.
+    /// The log has a reserve of a few empty segments for a full disk. The last of them is the *last resort*, also after
+    /// the writer has begun to fill it. Compaction must not use up the last resort, because the node needs that space
+    /// to store its votes. Nor is compaction sure to win the space back: a compacted segment with holes frees fewer
+    /// bytes than a new segment needs.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;

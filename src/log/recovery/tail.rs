@@ -1,4 +1,5 @@
-//! Recovers the last segment: separates torn writes from corruption, cuts off torn writes, and makes the rest durable.
+//! Recovers the last *segment*, the log's newest file, at a start: separates torn writes from corruption, cuts off torn
+//! writes, and makes the rest durable.
 //!
 //! A *torn write* is one that a crash has interrupted. It was never acknowledged, so it can be dropped. *Corruption* is
 //! damage to records that were durable, and must be repaired.
@@ -113,7 +114,8 @@ fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Res
     // Each header counts the segment's control records (votes, truncations and the like), and the writer continues that
     // count. The State record is the first of them, hence the default of 1.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
-    // A record that was cut off may have proven more than the remaining ones do. The writer then repeats that proof.
+    // Compute the proven offset again from the remaining records, because a record that was cut off may have proven
+    // more. The writer then writes the missing proof again.
     let proven = scan.records.iter().map(|record| record.header.durable as u64).fold(state_end, u64::max);
     Ok(Tail { segment, end: scan.end, proven, controls, rows, recorded })
 }
@@ -211,8 +213,8 @@ fn fetch_gap(segment: &Segment, scan: &Scan, gap: &Gap, fetch: &FetchEntries) ->
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
     let next = index_after(last);
-    // `fetch` takes the first and the last index of a range for neighbours, which are wanted only for comparison, and
-    // keeps asking until it has the entries between them. So the range is `next` with one index on each side.
+    // Ask for `next` with one more index on each side. `fetch` keeps asking only until it has the inner entries of a
+    // range. It takes the two outer ones as optional, for comparison.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
     if last.is_some_and(|last| may_differ_at(last, committed, &fetched)) {

@@ -79,8 +79,9 @@ impl Writer {
         memory.segments.insert(sequence, segment.clone());
 
         // The new segment holds only its State record, which is durable. So no sync is due (`synced`), and no later
-        // record needs to prove one (`proven`). The State record is the first *control record*, a record that no peer
-        // could replace. No zeros were written ahead of it yet, as the writer does to speed up small syncs.
+        // record needs to say that this one is durable (`proven`). `controls` counts the records that no peer could
+        // replace, of which the State record is the first. `zeros` tracks the zeros that are written ahead to speed up
+        // small syncs; there are none yet.
         self.segment = segment;
         self.end = end;
         self.synced = end;
