@@ -236,8 +236,9 @@ fn joined_namespaces(settings: &Value) -> Vec<JoinedNamespace> {
 
 /// Whether the policy of an exited Podman container asks for a restart, and no user has stopped the container.
 fn is_restart_due(details: &Value) -> bool {
-    // A missing `StoppedByUser` means "no" in Podman 5, but says nothing in old releases, which never report it. So a
-    // restart is due only in Podman 5, which is recognized because it gives the stop signal by name, not by number.
+    // A restart counts as due only in Podman 5, where a missing `StoppedByUser` means "no". Old releases never report
+    // that field, so a user may have stopped the container. Podman 5 is recognized because it gives the stop signal by
+    // name, not by number.
     let tells_of_stops = details["Config"]["StopSignal"].is_string();
     let policy = &details["HostConfig"]["RestartPolicy"];
     // A maximum of 0 means that there is no limit.

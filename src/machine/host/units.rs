@@ -51,9 +51,9 @@ impl Unit {
 
     /// Whether a restart could repeat work that is under way.
     ///
-    /// A job with `RemainAfterExit=yes` stays active after its command has ended, and is then finished. Its active
-    /// state stands for something that the command has set up. When a unit that the job requires is restarted, the job
-    /// should set that up again, so keelfs does not keep systemd from repeating a finished job.
+    /// A job with `RemainAfterExit=yes` stays active after its command has ended. Such a job is finished, and may be
+    /// repeated: its active state stands for something that the command has set up, and that should be set up again
+    /// when a unit that the job requires is restarted.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
@@ -83,7 +83,7 @@ impl Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
             repeats_after_success: value("SubState") == "auto-restart" && value("Result") == "success",
-            // With any other `Restart=`, the owner has allowed that the command runs again.
+            // A `Restart=` other than `no` shows that the command may safely run again.
             is_job: value("Restart") == "no" && !is_daemon,
             has_exited: value("SubState") == "exited",
             commands: text.lines().filter(|line| line.starts_with("Exec")).collect(),

@@ -32,8 +32,9 @@ pub struct Revocation {
 /// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found. Without a
 /// cluster, the certificates are still revoked in the CA.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
-    // Ask the nodes for two things. The readiness says which voters can store changes, for `check_safe`. The registry
-    // has the merged ledgers of the nodes and the CA, and a connection to each node that has answered.
+    // Ask the nodes for two things. The *readiness* says which voters can store changes, for `check_safe`. The
+    // *registry* has a connection to each node that has answered, and the *ledger*: all that these nodes and the CA
+    // have recorded about certificates.
     let (readiness, of_cluster) = match &remote {
         Ok(remote) => tokio::join!(readiness_of(remote), Registry::of_cluster(remote, authority)),
         Err(error) => (None, Err(error.clone())),
@@ -160,8 +161,8 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
-            // The revoked machine itself does not respond, as is usual after its loss. The other nodes refuse it from
-            // now on, so the warning below, that it learns of this when it returns, would be wrong.
+            // The revoked machine itself does not respond, as is usual after its loss. It gets no warning that it
+            // "learns of this when it returns": it cannot return, because the other nodes refuse it.
             Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Unsupported) => {

@@ -1,8 +1,9 @@
 //! Does a shell's job control for the command of `keelfs lock`, for example after Ctrl-Z.
 //!
-//! `keelfs lock`, the *holder*, starts the [*guard*](super), which starts the command in the holder's process group.
-//! Only one group is in the terminal's *foreground*. The kernel stops that group at a Ctrl-Z, and stops any other group
-//! that reads from the terminal. The guard continues such processes, and gives their group the terminal if necessary.
+//! `keelfs lock`, the *holder* of the lock, starts a helper process, the [*guard*](super), which starts the command in
+//! the holder's process group. Only one group is in the terminal's *foreground*. The kernel stops that group at a
+//! Ctrl-Z, and stops any other group that reads from the terminal. The guard continues such processes, and gives their
+//! group the terminal if necessary.
 
 use super::state::Guard;
 use crate::machine::lock::processes::{Process, descendants, own_sid, send, sid_of};

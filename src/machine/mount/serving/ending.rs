@@ -13,8 +13,9 @@ use parking_lot::Mutex;
 
 /// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster.
 ///
-/// Meanwhile, tell the cluster of fenced programs, and of the `findings`. Another thread restarts the containers and
-/// services that use the mount, and writes there which ones it has restarted, and which ones do not work.
+/// Meanwhile, tell the cluster of the *fenced* programs, whose changes the mount refuses, and of the `findings`. The
+/// findings say which containers and services on the mount were restarted, and which do not work. The thread that
+/// restarts them writes the findings.
 pub(super) async fn serve_until_end(
     mounted: Mount,
     proxy: Proxy,
