@@ -1,4 +1,5 @@
-//! Machines tell each other of their shutdowns and turns by *notices*: sessions with a known label.
+//! Machines tell each other that they are about to stop their nodes. They do so by *notices*: sessions in the cluster
+//! that have a known label.
 //!
 //! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
 //! So a machine announces each phase of its shutdown by opening a session. For example, while a session with the label
@@ -21,7 +22,8 @@ pub enum Notice {
     Mounts(Option<NodeId>),
     /// The second phase: this node is about to stop.
     Node(NodeId),
-    /// The machine of this node has the *turn* to stop its node, or is checking whether it has (see `machine::turn`).
+    /// Machines take *turns* to stop their nodes for an upgrade or a reboot, so that the majority stays. The machine of
+    /// this node has the turn, or is checking whether it has (see `machine::turn`).
     Turn(NodeId),
 }
 

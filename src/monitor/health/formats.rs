@@ -1,7 +1,8 @@
 //! Why the state does not have the newest format, and which features wait for it.
 //!
-//! The format rises only when all nodes support the new one, so one node with an old release keeps it from rising. So
-//! does the owner's *hold*, which keeps the way back to the earlier release open.
+//! The *format* is the version of the replicated state, and each new format brings features. It rises only when all
+//! nodes support the new one, so one node with an old release keeps it from rising. The owner can also *hold* the
+//! format, so that the nodes can still return to the earlier release.
 
 use super::problem::Problem;
 use super::report::{NodeReport, newest};
@@ -33,7 +34,7 @@ pub fn format(reports: &[NodeReport]) -> Option<u32> {
     reports.iter().filter_map(|report| report.format).max()
 }
 
-/// The hold, or else the nodes that keep the format from rising.
+/// The notice about what keeps the format from rising: the hold, or else the old nodes.
 pub fn problem(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
     // The newest format that the release of any node supports.

@@ -63,7 +63,7 @@ pub struct NodeReport {
     /// The data of all files, and the number of their extents.
     pub file_bytes: Option<u64>,
     pub extents: Option<u64>,
-    /// The last comparison of the replicas, and its result for this node.
+    /// The last comparison of the nodes' state hashes, and its result for this node.
     pub compared: Option<Comparison>,
     /// The result of the last scrub, which reads the stored data to find damage.
     pub scrub: Option<ScrubStatus>,
@@ -98,7 +98,8 @@ pub struct NodeReport {
     /// The format of the state, and the newest one that the node supports.
     pub format: Option<u32>,
     pub format_supported: Option<u32>,
-    /// Whether the owner holds the format. `None` also if the node's release does not know holds.
+    /// Whether the owner has put a *hold* on the format, so that it does not rise. `None` also if the node's release
+    /// does not know holds.
     pub format_held: Option<bool>,
     /// Which certificates the node accepts.
     pub keys: Option<KeysReport>,

@@ -12,7 +12,8 @@ use crate::net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
-/// How to restart a node that an upgrade of the package has left running.
+/// How to restart a node that an upgrade of the package has left running. Machines take *turns* to restart their nodes,
+/// so that the cluster keeps its majority.
 pub(crate) const TO_RESTART_IN_TURN: &str = "run `dpkg-reconfigure keelfs` on its machine, which waits for the turn again. \
                                              `systemctl restart keelfs` does not wait, and may pause all machines";
 
