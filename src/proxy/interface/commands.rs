@@ -1,9 +1,9 @@
 //! How a *front end* (a mount, the library or the gateway) submits commands, and controls write-behind.
 //!
 //! Normally a command is *synchronous*: it is sent in the proxy's session, and its caller waits for the cluster. With
-//! write-behind (`behind`), a busy client *borrows* inodes, which the cluster then delegates to it. A command on these
-//! inodes completes in memory, and is *queued* to be sent later. So each command is first offered to write-behind, and
-//! is synchronous only if write-behind does not take it.
+//! write-behind (`behind`), a client that makes many changes *borrows* inodes: the cluster reserves them for that
+//! client. A command on these inodes completes in memory, and is *queued* to be sent later. So each command is first
+//! offered to write-behind, and is synchronous only if write-behind does not take it.
 
 use crate::behind::{CommandCall, Queueing};
 use crate::{Programs, Proxy, WriteBehind, WriteBehindStatus};
@@ -44,6 +44,8 @@ impl Proxy {
 
     /// Queue a command if write-behind allows that, and otherwise send it. `within` is the only session that may
     /// execute the command; `None`: any.
+    ///
+    /// The future is boxed and the function is not inlined, so that other crates do not compile this code again.
     #[inline(never)]
     fn execute(
         &self,
@@ -68,7 +70,8 @@ impl Proxy {
 
             let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
-            // Only a busy client borrows inodes, and the wait for the cluster must not count as idle time.
+            // Inodes are borrowed only if changes follow each other quickly. The wait for the cluster must not count as
+            // a pause between them.
             behind.exclude_wait(sent);
             // Later queued changes must get later file times than the program sees in this reply.
             if let Reply::Attributes(changed) = &reply {
@@ -102,9 +105,10 @@ impl Proxy {
 
     /// Turn write-behind on: from now on, a command may be queued, and complete before it is durable.
     ///
-    /// A version, a change index (which also follows changes of metadata) and a fencing token are log indexes, and the
-    /// log index of a queued command is not known yet. So its reply has lower values than the cluster will assign, and
-    /// so may the attributes that queries return. The attributes in a listing may not reflect queued commands at all.
+    /// Three values in the reply to a queued command are provisional, and lower than the cluster will assign: the
+    /// version, the change index (which also follows changes of metadata), and a fencing token. They are log indexes,
+    /// and the command has no log index yet. The attributes that queries return may be provisional in the same way. The
+    /// attributes in a listing may not reflect queued commands at all.
     ///
     /// Must be called within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {

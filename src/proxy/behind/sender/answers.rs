@@ -20,6 +20,7 @@ impl WriteBehindClient {
         let PendingFlush { flush, payload, sent, .. } = request;
         let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
+        // The *holder* has this client's queue, and what the client knows of its delegation.
         let mut holder = self.holder.lock();
 
         // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request. All its
@@ -35,10 +36,9 @@ impl WriteBehindClient {
                 self.report_durable(&holder.queue);
             }
             Err(refusal) => {
-                // Either the session has ended, or the cluster has refused an entry because of a defect. In the second
-                // case the session still lives, but the client treats it as ended too: the session can queue nothing
-                // more, and may lack locks that programs count on. The number of open inodes is only for the error
-                // message.
+                // Treat the session as ended. Usually it has ended. If instead the cluster has refused an entry because
+                // of a defect, the session still lives, but it can queue nothing more, and may lack locks that programs
+                // count on. The number of open inodes is only for the error message.
                 self.shared.current.mark_ended(session, self.shared.opens.lock().len());
                 let why = match refusal {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
@@ -47,8 +47,8 @@ impl WriteBehindClient {
                 self.give_up(&mut holder, why);
             }
         }
-        // While these changes were queued, a node's answers about the inodes and names that they touch could lack them,
-        // and so the cache gave no such answers. From now on it may again.
+        // Let the cache answer again for the inodes and names that these changes touch. It gave no such answers while
+        // the changes were queued, because its answers come from a node, which could lack the changes.
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(payload.touched);
         }

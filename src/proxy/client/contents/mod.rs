@@ -27,12 +27,13 @@ pub(crate) enum Needs {
     BytesAndHead,
 }
 
-/// An earlier fetch from a file. Since then, only this client has written to the file, and not to the wanted bytes. So
-/// any state of the node from that fetch on has the right bytes, and a read need not wait for a write in flight.
+/// Lets a read go ahead without waiting for an own write in flight. A baseline is an earlier fetch from the file, since
+/// which only this client has written to the file, and not to the wanted bytes. So any state of the node from that
+/// fetch on has the right bytes.
 pub(super) struct Baseline {
-    /// The node to ask, and the time of the earlier fetch. The read may also fetch bytes around the wanted ones, and
-    /// those may lack the own writes since that time. So the response is cached as if it had been requested at that
-    /// time, which makes the blocks of those writes count as outdated.
+    /// The node to ask, and the time of the earlier fetch. The response is cached as if it had been requested at that
+    /// time, so that the blocks of all later own writes count as outdated. That is needed because the read may also
+    /// fetch bytes around the wanted ones, which may lack those writes.
     pub(super) fill: CacheFill,
     /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
@@ -109,7 +110,7 @@ impl Cache {
         let position = |offset: u64| (offset - start).min(bytes.len() as u64) as usize;
         let part = bytes.slice(position(range.offset)..position(range.end()));
 
-        // Any own write may change the `Head`, on which a read that is cut short by the end of the file depends too.
+        // A read that is cut short by the end of the file depends on the size, which any own write may change.
         let range_passes_end_of_file = range.end() > head.size;
         // If the cached bytes stop before the end of the file, `part` is cut short by the end of its piece instead.
         let bytes_reach_end_of_file = start + bytes.len() as u64 >= head.size;
