@@ -50,8 +50,8 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
         Some(remote) => Ok(remote),
-        // `nearest` refuses `--tls` for a trial cluster, and would mistake the certificate in `with_keys` for that
-        // flag. So pass `args`. For the machine's cluster, `nearest` finds the certificate of `local` itself.
+        // Pass `args` here. `nearest` would mistake the certificate in `with_keys` for the user's `--tls`, which it
+        // refuses for a trial cluster. For the machine's cluster, `nearest` finds the certificate of `local` itself.
         None => nearest(args, Some(local), None),
     }
 }
@@ -153,9 +153,9 @@ fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
-    // If the user names no certificate, this machine's certificate is needed. Suppose that only root can read it. A
-    // connection without it would be refused, with no hint at the cause. So return `None`: the caller then tries
-    // `Remote::of_machine`, whose error advises sudo.
+    // Return `None` if this machine's certificate is needed, and only root can read it. The caller then tries
+    // `Remote::of_machine`, whose error advises sudo. A connection without the certificate would be refused with no
+    // hint at the cause.
     if !user_names_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }

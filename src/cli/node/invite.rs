@@ -47,7 +47,7 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
     // Pass on those mount options of this machine on which all machines should agree, such as `write-behind`. `lacking`
-    // compares only such options. Here it returns those that a new machine without any options would lack.
+    // selects them: it returns the options of that kind which a machine without any options would lack.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
         let options_of_new_machine = "";
         let options_of_this_machine = settings.options.join(",");

@@ -1,4 +1,5 @@
-//! `keelfs reboot`. [`reboot::run`] does the work.
+//! `keelfs reboot`: reboots this machine in its *turn*: when no other machine is stopping its node, and the cluster
+//! keeps its majority without this one. [`reboot::run`] does the work.
 
 use crate::cli::output::Output;
 use crate::machine::error::{ExitError, ExitResult};
@@ -10,7 +11,8 @@ pub async fn reboot(limit: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can reboot: use sudo"));
     }
-    // An error in printing must not end the turn: the terminal may be gone.
+    // Errors in printing are ignored. The terminal may be gone, and this process must still keep the turn until the
+    // shutdown has begun.
     let show_step = |step: &str| _ = output.print_text(step);
     let show_ordered = || _ = output.show(&json!({ "rebooting": true }), || "this machine reboots".into());
     reboot::run(limit, &show_step, show_ordered).await

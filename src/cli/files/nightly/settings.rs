@@ -2,7 +2,8 @@
 //! of the backup, which `keelfs doctor` reports.
 //!
 //! The settings are a [`Plan`], which names the backup directory, and says how often backups are made and how many
-//! stay. The [`Series`] lists the archives in that directory.
+//! stay. The [`Series`] lists the archives in that directory. A *chain* is a full backup and the incremental backups
+//! that continue it.
 
 use crate::backup::nightly::{Plan, is_on_time};
 use crate::backup::series::{Series, start_of};

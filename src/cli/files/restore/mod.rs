@@ -92,8 +92,8 @@ async fn run(
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
     // The limits of the target, such as a quota, are checked when the restored tree becomes visible. With
     // `checks_limits`, the upload fails earlier: as soon as it exceeds a limit. That is right only if all uploaded
-    // files stay, whereas a later archive may delete the files of an earlier one. `--only` has read all archives in
-    // advance, and skips the files that would be deleted again.
+    // files stay, but a later archive may delete the files of an earlier one. So it needs either a single archive, or
+    // `--only`, which has read all archives in advance, and skips the files that would be deleted again.
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;

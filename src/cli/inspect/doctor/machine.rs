@@ -168,7 +168,7 @@ pub fn fuse() -> Vec<Finding> {
 pub fn memory() -> Finding {
     let Some(memory) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
     let found = format!("{} of {} are in use", size(memory.used), size(memory.bytes));
-    // The threshold is 90 %. It would be lower after an earlier warning, but this check measures only once.
+    // With `false`, the threshold is 90 %. The lower threshold is only for callers that measure repeatedly.
     let has_warned_before = false;
     let is_nearly_used_up = memory.is_close(has_warned_before);
     Check::Memory.good_if(!is_nearly_used_up, found, "end other programs, or give the machine more memory")
