@@ -224,9 +224,9 @@ impl Reader {
 
     /// Remember those records of a global header that apply to the later members.
     fn apply_globals(&mut self, records: &[u8]) -> Result<()> {
-        // A backup whose start is damaged looks like the archive of another program, and its checksum would go
-        // unchecked. Only its end gives it away. The end of a recognized backup goes to `verify_checksum`, never to
-        // this function, so an end among these records proves such damage.
+        // An `End` among these records proves that this is a backup with a damaged start, because the end of a
+        // recognized backup goes to `verify_checksum` instead. Without this test, such a backup would pass as the
+        // archive of another program, and its checksum would go unchecked.
         if comment::<End>(records, END)?.is_some() {
             return Err(DAMAGED.into());
         }

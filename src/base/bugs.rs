@@ -36,13 +36,15 @@ pub enum Bug {
     /// At its start, a node mistakes damaged records that it had acknowledged for an interrupted write, and truncates
     /// them.
     TruncatedDamage,
-    /// A leader is trusted although no majority has responded to it recently.
+    /// A leader is *trusted* (it assumes that no other leader can exist) although no majority has responded to it
+    /// recently.
     TrustWithoutMajority,
     /// A restarted voter votes at once, although it may have promised a leader not to.
     VoteAfterRestart,
     /// A leader transfers its leadership before the leases that it has granted have ended.
     TransferAtOnce,
-    /// A committed entry becomes visible before the holders of leases have heard it.
+    /// A committed entry becomes visible before the holders of leases have *heard* it, which means that they have
+    /// stopped giving the answers that it outdates.
     AnnouncedUnheard,
     /// The holder of a new lease answers before it has applied the entries that were visible before the lease.
     LeaseWithoutFirst,
@@ -51,7 +53,7 @@ pub enum Bug {
     /// A node with a lease answers from its state although it has not applied an entry that it has heard, and that
     /// touches the answer.
     HeardNotAwaited,
-    /// A client caches an answer although an entry has outdated the answer while it was in flight.
+    /// A client caches an answer that an entry has outdated while the answer was in flight.
     KeptOvertaken,
     /// While its own change is in flight, a client caches answers that the change touches.
     WriterNotInvalidated,

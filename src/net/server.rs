@@ -1,5 +1,5 @@
-//! The accepting end of links: which callers are accepted, how much they may use at once, and the way of a request to
-//! its handler and back.
+//! Accepts the connections of clients and other nodes, passes each request to a handler, and limits how much the
+//! callers may use at once.
 //!
 //! Each connection has one task. It completes the handshake, and then reads requests and writes responses. Each request
 //! gets a task of its own, which runs the [`Handler`] and queues the response. So a slow request does not delay later
@@ -337,9 +337,9 @@ impl<H: Handler> Server<H> {
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             self.spawn_request(&connection, call, frame.message);
             if is_large {
-                // A mount with write-behind sends several numbered entries at once. One that overtakes another is
-                // refused, and must be sent again. But tokio runs the newest task first. So let the task of this
-                // request begin before the next one is spawned.
+                // Let the task of this request begin before the next one is spawned, because tokio runs the newest task
+                // first. The order matters to a mount with write-behind, which sends several numbered entries at once.
+                // An entry that overtakes another is refused, and must be sent again.
                 tokio::task::yield_now().await;
             }
         }

@@ -4,9 +4,11 @@
 //! leader is another node, the command arrives there as `Propose`, and is checked again. So a command that no correct
 //! client sends is refused before it reaches the log.
 //!
-//! `wait_ms` is how long the sender of a request waits for the response. `client_time` is the newest cluster time that
-//! the client knows; if that time is too old, the leader refuses the command as *late*. `from` is the node that has
-//! sent the request, or `None` for a client. The session 0 means "no session".
+//! A client sends the newest cluster time that it knows with each command, as `client_time`. If that time is too old,
+//! the command may have been delayed on its way, and the leader refuses it as *late*.
+//!
+//! `wait_ms` is how long the sender of a request waits for the response. `from` is the node that has sent the request,
+//! or `None` for a client. The session 0 means "no session".
 
 use super::parts::{Server, respond};
 use super::waiting::within;
@@ -79,8 +81,8 @@ impl Server {
         client_time: Option<ClusterTime>,
         deadline: Instant,
     ) -> Tried<Reply> {
-        // Only a command for snapshots is proposed again here. Such a command needs a moment without any delegation,
-        // and mounts would get new delegations during the pause between the client's tries.
+        // Only a command for snapshots is proposed again here, because it needs a moment without any delegation. If the
+        // next try were left to the client, mounts would get new delegations in the meantime.
         let snapshot_request = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
         loop {
             // The try is given up if this node loses contact with the leader.
@@ -128,7 +130,8 @@ impl Server {
 
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
     /// leader's last response (`links.heard`). The client sends that time with its next commands, as `client_time`. The
-    /// body is empty while the cluster's format is too old for the refusal of late commands, which came with barriers.
+    /// body is empty while the cluster's format is too old to refuse late commands. That refusal came in the same
+    /// format as `Command::Barrier`.
     pub(crate) fn time_as_body(&self) -> Bytes {
         let state = self.inner.replica.state();
         let has_barriers = state.format() >= Command::Barrier.format();

@@ -34,8 +34,8 @@ impl ScopedClient<'_> {
         let key = (self.certificate, *ino);
         let seen = if *nlink == 0 { ALL_VERSIONS } else { *version };
         match self.scoped.used.get(&key) {
-            // This holds only while the file has no name. A file that was created without a name can get one later, and
-            // others may then move it out and change it.
+            // `ALL_VERSIONS` is replaced even by a lower version, because it holds only while the file has no name. A
+            // file that was created without a name can get one later, and others may then move it out and change it.
             Some(ALL_VERSIONS) => self.scoped.used.insert(key, seen),
             // Replies may come in another order than the changes were made.
             Some(known) if known > seen => {}
@@ -43,8 +43,9 @@ impl ScopedClient<'_> {
         }
     }
 
-    /// Remember a file that the client has created with write-behind. The client may delete the file and keep it open,
-    /// without any query about it. This record allows that orphan, unless the file is first moved out of the directory.
+    /// Remember a file that the client has created with write-behind. The client may delete the file and keep it open
+    /// without ever having queried it, so that `remember` has not recorded it. This record allows that orphan, unless
+    /// the file is first moved out of the directory.
     pub(super) fn remember_queued_creation(&self, ino: Ino) {
         self.scoped.used.insert((self.certificate, ino), NO_VERSION);
     }

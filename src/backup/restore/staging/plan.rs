@@ -115,8 +115,8 @@ impl Plan {
         })
     }
 
-    /// The lowest directory whose present quota will apply to the restored tree, as do the quotas above it. There is no
-    /// such directory if the root gets a new quota.
+    /// The lowest directory above the restored files whose quota the restore does not replace. That quota and those
+    /// above it will apply to the restored tree. `None`: the target is the root, and gets a new quota.
     async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
         match self.placement {
             Placement::Rename(_) | Placement::Exchange { quota: TargetQuota::Kept, .. } => Ok(Some(self.parent.ino)),

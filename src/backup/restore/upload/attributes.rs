@@ -2,7 +2,8 @@
 //!
 //! An [*upload*](super) builds the restored tree below a hidden directory. One command then makes the tree visible at
 //! the *target*, the path to which the user restores. Each inode gets its [`SavedAttributes`] during the upload. Only a
-//! few attributes of the top directory, [`Top`], are kept for the target. A *member* is one name in a tar archive.
+//! few attributes of the top directory, [`Top`], are postponed until the tree becomes visible. A *member* is one name
+//! in a tar archive.
 
 use crate::archive::Member;
 use crate::backup::restore::steps::StepSender;
@@ -22,8 +23,8 @@ pub struct SavedAttributes {
 
 /// The saved attributes of the top directory that the target gets when the tree becomes visible.
 ///
-/// On the hidden directory, the expiry could take effect before the tree is visible. The modification time must be set
-/// last: the hidden directory may be inside the target, and removing it from there changes the target's time.
+/// If the hidden directory got the expiry, it could expire before the tree is visible. The modification time must be
+/// set last: the hidden directory may be inside the target, and removing it from there changes the target's time.
 pub struct Top {
     pub quota: Quota,
     pub expiry: Option<ExpiryChange>,
