@@ -4,7 +4,7 @@
 //!
 //! 1. It writes the new content to a file without a name, the *draft*.
 //! 2. It copies the attributes of the old file to the draft.
-//! 3. It sets `user.keelfs.replace-if` on the draft, so that a rename succeeds only while the old file has its version.
+//! 3. It sets `user.keelfs.replace-if` on the draft, so that the rename fails if the old file has got a new version.
 //! 4. It links the draft under a [reserved name](Name::is_draft).
 //! 5. It renames the draft over the old file.
 //!
@@ -35,8 +35,8 @@ impl State {
         self.format >= DRAFTS_FORMAT && inode.replace_if().is_some() && name.is_draft()
     }
 
-    /// Make a draft ephemeral when it is about to get its first name. It stays ephemeral until its rename, so a machine
-    /// that fails leaves no draft behind. Does nothing for other inodes.
+    /// Make a draft *ephemeral* when it is about to get its first name: until its rename, the draft is deleted if the
+    /// client's session ends. So a machine that fails leaves no draft behind. Does nothing for other inodes.
     pub(super) fn begin_draft(&mut self, entry: &Entry, ino: Ino, name: &Name) {
         if self.inodes.get(&ino).is_some_and(|inode| !inode.is_linked() && self.is_draft(name, inode)) {
             self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = Some(entry.session)));
@@ -49,10 +49,10 @@ impl State {
         if let Some(replaced) = replaced {
             let draft = self.inode(ino)?;
             let old = self.inode(replaced)?;
-            // Another client may have changed the old file after step 2, as by a `chmod`, a link or a new expiry. The
-            // state does not know when step 2 took place, only that it followed the last write to the draft, whose
-            // index is `draft.version`. So any later change of the old file refuses the rename, just as a new content
-            // does. `old.change` is the index of the old file's last change of any kind.
+            // Refuse the rename if the copied attributes may be outdated: another client may have changed the old file
+            // after step 2, as by a `chmod`, a link or a new expiry. The state does not know when step 2 took place,
+            // only that it followed the last write to the draft. So compare the log indexes of that write
+            // (`draft.version`) and of the old file's last change of any kind (`old.change`).
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }

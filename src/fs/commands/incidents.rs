@@ -3,9 +3,9 @@
 //! When a mount has lost a program's lock or changes, it fences the program (refuses its further changes), and may
 //! restart it. The mount reports both to the cluster, which keeps one [`Incident`] for each program.
 //!
-//! Each report lists all programs that the mount fences now, so this list replaces the one from the mount's previous
-//! report. But a report lists only the restarts since the previous one, so restarts accumulate until the record is
-//! full.
+//! A report has two lists. `fenced` has all programs that the mount fences now, and so replaces the list of the mount's
+//! previous report. `restarted` has only the restarts since the previous report, so restarts accumulate until the
+//! record is full.
 
 use crate::state::{Entry, State};
 use crate::{HitProgram, Incident, Outcome, Refusal, Reply, SessionId};

@@ -1,7 +1,10 @@
-//! Applying the entries of a client that writes behind.
+//! Applies the changes that a client with write-behind has already made in its own memory.
 //!
-//! Such a client, the *holder* of a delegation, executes its changes on its own copy of the borrowed inodes, the
-//! *shadow*. It then sends them in a *queue* of log entries. An entry borrows inodes (`Grant`), carries changes
+//! Such a client first borrows the inodes that it wants to change. They are its *delegation*, and the client is their
+//! *holder*. It executes each change on its own copy of these inodes, the *shadow*, and the program's call returns at
+//! once.
+//!
+//! The client later sends its work as a *queue* of log entries. An entry borrows inodes (`Grant`), carries changes
 //! (`Changes`), or ends the delegation (`Return`).
 //!
 //! The client numbers the entries of its queue; these numbers are not log indexes. It sends several entries at once,
@@ -110,8 +113,9 @@ impl State {
 
     /// Execute the changes of one entry. If a change fails, the queue is broken, and the delegation ends.
     fn apply_changes(&mut self, entry: &Entry, changes: &[Change], queue: &mut Queue) {
-        // The checks of quotas count the space that delegations have reserved as used. But that space is reserved for
-        // queued changes such as these. So the delegations are taken out of the state while the changes run.
+        // Take the delegations out of the state while the changes run. Each delegation reserves space for its queued
+        // changes, and the checks of quotas count reserved space as used. They would otherwise deny these changes the
+        // very space that was reserved for them.
         let active = std::mem::take(&mut self.delegations.active);
         let shares_before = self.delegations.shares.len();
         let executed = self.execute_changes(*entry, changes, queue);
@@ -156,7 +160,8 @@ impl State {
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
-            // `TimeRule::Unordered` accepts a time after `latest`, but only the changed inodes get such a time.
+            // `TimeRule::Unordered` accepts a time after `latest`. The changed inodes get that time, but the state's
+            // wall time must not follow it.
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
@@ -172,7 +177,8 @@ impl State {
     /// changes of other clients get later times. But a clock that is far ahead must not take the wall time with it.
     fn latest_wall_time(&self, queue: &Queue) -> Timestamp {
         let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
-        // The wall time may be beyond that already. Each change of a full queue still needs a nanosecond of its own.
+        // The wall time may be beyond `near_leader_clock` already. The limit must still leave room for a full queue, in
+        // which each change is a nanosecond later than the previous one.
         let after_full_queue = self.wall.after(QUEUE_CHANGES_MAX as u64);
         near_leader_clock.max(after_full_queue)
     }
@@ -200,9 +206,9 @@ impl State {
 
     /// Update a delegation after its queued changes, and count the inodes that they have created.
     ///
-    /// Holders do not check quotas, but rely on the space that their delegations have reserved. If the changes have
-    /// filled a quota up to that reserved space, further queued changes would use it up, and then fail. So all
-    /// delegations below such a quota are *recalled*, which asks their holders to return them.
+    /// This also *recalls* the delegations below a quota that the changes have filled: it asks their holders to return
+    /// them. A holder does not check quotas, but relies on the space that its delegation has reserved. Once only
+    /// reserved space is left, further queued changes would use that up, and then fail.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
         let fits_another_file = |directory: Ino| self.quota_allows(directory, Total::file(1), Total::ZERO);
@@ -253,9 +259,9 @@ impl State {
             }
             // A link must not give a file more names than a borrowed file may have.
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
-            // This exception is checked only by the client. With a scoped certificate, a client may read a file without
-            // a name only if its node has seen it use the file, and the node does not see a queued creation. A client
-            // that queues the creation nevertheless harms only itself.
+            // A client with a scoped certificate should not queue the creation of a file without a name, because its
+            // node would not let it read that file later. The state need not check this rule: a client that breaks it
+            // harms only itself.
             Some(Exception::ScopedCertificate) | None => true,
         }
     }
@@ -275,8 +281,8 @@ impl State {
         }
     }
 
-    /// Whether a request renews its session. Every request does, unless other clients wait for the session's
-    /// delegation: a holder must not keep them waiting just by staying alive, but only by sending its queue.
+    /// Whether a request extends the life of its session. Normally every request does. But while other clients wait for
+    /// the session's delegation, the holder must be sending its queue. Otherwise it could keep them waiting forever.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let awaited = self.delegations.active.get(session).filter(|delegation| delegation.is_awaited());
         let Some(delegation) = awaited else { return true };

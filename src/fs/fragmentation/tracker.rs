@@ -1,8 +1,8 @@
 //! Keeps the leader's list of fragmented windows up to date.
 //!
-//! A *window* is one mebibyte of a file. It is fragmented if it has many small extents, or if its bodies contain many
-//! *dead* bytes, which no file uses. A [`RewritePolicy`] decides whether a window is worth a *rewrite*, which copies
-//! its data into a new body.
+//! A *window* is one mebibyte of a file. Its data lies in *bodies*, the data parts of log entries. A window is
+//! fragmented if it has many small extents, or if its bodies contain many *dead* bytes, which no file uses. A
+//! [`RewritePolicy`] decides whether a window is worth a *rewrite*, which copies its data into a new body.
 //!
 //! The tracker compares the state with the one that it saw last, and examines only the windows whose extents have
 //! changed. So its work grows with the changes.
@@ -114,10 +114,11 @@ fn stranded_bytes(old: &State, new: &State) -> u64 {
 
 /// Whether a deletion of snapshots may have made further rewrites worthwhile.
 ///
-/// A rewrite cannot free a body that a snapshot uses. With a manual snapshot (one that no schedule has taken), the
-/// policy expects no gain from that body at all, so each deletion of one counts. With a scheduled snapshot, the policy
-/// only asks whether any snapshot uses the body. That remains so when a schedule replaces its oldest snapshot, because
-/// the new snapshot uses all bodies of the live tree. So those deletions count only if the number of snapshots falls.
+/// That is the case if a manual snapshot (one that no schedule has taken) is gone, or if the number of snapshots has
+/// fallen. A rewrite cannot free a body that a snapshot uses. If a manual snapshot uses the body, the policy expects no
+/// gain from it at all, so each deletion of such a snapshot counts. Of scheduled snapshots, the policy only asks
+/// whether any of them uses the body. The answer stays yes when a schedule replaces its oldest snapshot, because the
+/// new snapshot uses all bodies of the live tree.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

@@ -1,4 +1,5 @@
-//! Write-behind, as plain data: a client borrows inodes, changes them in its memory, and sends the changes later.
+//! The types with which clients and the state machine agree on write-behind: a client borrows inodes, changes them in
+//! its memory, and sends the changes later.
 //!
 //! The borrowed inodes of a session are its *delegation*, and the session is their *holder*. A [`Grant`] adds inodes to
 //! the delegation. If another client needs one of them, its request is [`Blocked`], and the delegation is *recalled*:
@@ -32,8 +33,8 @@ pub struct Grant {
 
 /// What must end before a request can be executed, and the reason.
 ///
-/// That is usually a delegation. But courtesy also lets a silent mount keep its locks. A request for such a lock is
-/// blocked in the same way, and recalls the courtesy of that mount's session.
+/// That is usually a delegation. But a silent mount also keeps its locks by courtesy (see `COURTESY_FORMAT`). A request
+/// for such a lock is blocked in the same way, and the recall then ends the courtesy for that mount's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// Identifies what is recalled, by the index of the entry with which it began: the first grant of a delegation, or

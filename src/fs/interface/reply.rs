@@ -125,8 +125,9 @@ pub enum Refusal {
     /// No further snapshot can be taken. Since format 10.
     #[error("{0}")]
     NoSnapshot(Shortage),
-    /// As `SessionEnded`, but it is certain that no copy of the request has had a lasting effect. The cluster knows
-    /// that only for a registered mount, whose replies it keeps beyond the end of the session. Since format 13.
+    /// As `SessionEnded`, but it is certain that no copy of the request has had a lasting effect. The cluster can know
+    /// that only for a mount that has sent `RegisterMount`: it keeps the replies of such a session after its end. Since
+    /// format 13.
     #[error("the session has ended before the request")]
     SessionEndedBefore,
 }

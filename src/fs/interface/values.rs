@@ -141,8 +141,9 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
 /// * a date, which means 00:00 UTC;
 /// * a date and a time with its zone. Fractions of a second are rounded up, so that nothing expires early.
 ///
-/// The word `inside` may follow. Then the file loses the deadline when it is moved out of its folder for temporary
-/// files. A backup uses that form for a file that has got its deadline from such a folder.
+/// The word `inside` may follow. It concerns a *folder for temporary files*, a directory whose new files expire: the
+/// file then loses the deadline when it is moved out of that folder. A backup uses this form for a file that has got
+/// its deadline from such a folder.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     let before_inside = strip_inside(text);
     let is_inside = before_inside.is_some();

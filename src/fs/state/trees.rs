@@ -51,9 +51,9 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
-        // The memory that a snapshot takes depends on how many extents were copied between files from its tree to the
-        // next newer tree. `queries/snapshot_sizes.rs` computes that number as the difference of the two trees' running
-        // counts. So the tree needs this one counter, although it has no snapshots of its own.
+        // The tree has no snapshots of its own, but needs this one counter: how many extents had been copied between
+        // files when the snapshot was taken. `queries/snapshot_sizes.rs` subtracts it from the counter of the next
+        // newer tree, because the extents that were copied in between affect how much memory the snapshot takes.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }

@@ -1,8 +1,9 @@
-//! Which nodes are witnesses, and which bodies they may free. Since format 14.
+//! Which nodes are witnesses, and which data they may free. Since format 14.
 //!
-//! A witness is a voter that keeps the data of a write only until enough data nodes have it. It may free all bodies up
-//! to a log index, the *horizon*. The leader raises the horizon when the Raft snapshots of enough data nodes cover a
-//! later index. `commands/witnesses.rs` changes this record.
+//! A *witness* is a voter that keeps the data of a write (the *body* of its log entry) only until enough of the other
+//! nodes, the *data nodes*, have it. A witness may free all bodies up to a log index, the *horizon*. The leader raises
+//! the horizon when the Raft snapshots of enough data nodes cover a later index. `commands/witnesses.rs` changes this
+//! record.
 
 use crate::LogIndex;
 use serde::{Deserialize, Serialize};

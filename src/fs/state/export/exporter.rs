@@ -63,7 +63,7 @@ impl State {
             .chain(fixed_batches(holds).map(Item::Holds))
     }
 
-    /// The items from `Nodes` to `Witnesses`.
+    /// The items for everything but the files, the sessions and the snapshots.
     fn further_items(&self) -> impl Iterator<Item = Item> + '_ {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));

@@ -66,8 +66,8 @@ impl InodeLocks {
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
     /// mode. Returns the fencing token of the grant, which the whole merged range gets.
     ///
-    /// A shared grant gets the token of the inode's last exclusive grant. An exclusive grant gets a higher token. All
-    /// inodes share one sequence of tokens, so that token is also at least `next_token`, the next one of the sequence.
+    /// A shared grant gets the token of the inode's last exclusive grant. An exclusive grant gets a higher token. That
+    /// higher token is also at least `next_token`, which comes from a counter that all inodes share.
     pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
             self.generation = self.generation.saturating_add(1).max(next_token);
