@@ -19,9 +19,9 @@ use tokio::sync::Semaphore;
 /// The mount as fuser sees it. [`requests`](crate::requests) implements fuser's trait `Filesystem` for this type.
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
-    /// The mount point, if the mount has both options `ro` and `notify`. Usually the kernel refuses the changes on a
-    /// read-only mount. But `notify` raises inotify events by system calls that need a writable file system, so the
-    /// adapter must then [refuse changes itself](Adapter::is_read_only).
+    /// The mount point, if the adapter must [refuse changes itself](Adapter::is_read_only). That is the case with both
+    /// options `ro` and `notify`. Usually the kernel refuses the changes on a read-only mount. But `notify` reports the
+    /// changes of other machines to inotify, by system calls that need a writable file system.
     pub(super) read_only_at: Option<PathBuf>,
     /// Decides whether an event loop polls for its next request instead of sleeping.
     pub polling: Polling,

@@ -1,4 +1,5 @@
-//! Whether a thread has left a *section*: a short piece of the kernel's code in which the thread cannot sleep.
+//! Finds out whether a program's thread has finished a short piece of kernel code in which it cannot sleep, a
+//! *section*. The mount needs that to know when one of its replies has taken effect in the kernel.
 //!
 //! For example, a thread sleeps until the mount replies to its request. The reply wakes the thread, which then stores
 //! the reply in the kernel's caches. That section takes microseconds, but the thread may get no processor for a long

@@ -171,8 +171,9 @@ impl OpenFiles {
         }
     }
 
-    /// Whether changes through this handle must fail. [`OpenFiles::fence_handles`] marks a handle only once the lost
-    /// lock is released. Until then its holder is in `lost`, so the handle is checked against these holders too.
+    /// Whether changes through this handle must fail. `lost` has the holders of lost locks that are not released yet.
+    /// [`OpenFiles::fence_handles`] marks their handles only at the release, so until then the handle is compared with
+    /// each of them.
     pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };

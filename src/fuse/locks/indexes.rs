@@ -14,11 +14,13 @@
 //! 2. The other mount's machine fails. The current index was only in its memory, and is not written back.
 //! 3. The program gets the shared lock, assumes that the former holder has left a valid index, and uses an old one.
 //!
-//! So the mount records the *conflict* of step 1, and lets the wait for the shared lock fail.
+//! So the mount remembers that the exclusive lock of step 1 has failed (a *conflict*), and then refuses the shared lock
+//! instead of letting the program wait.
 //!
-//! Mounts open files for direct IO, and before Linux 6.6 the kernel refuses a shared mapping of such a file. On these
-//! kernels, the mount opens SQLite's index with the page cache instead. The same would not be enough for LMDB, which
-//! also maps its data file. That file needs direct IO, or LMDB's `pwrite` calls on it would not be atomic.
+//! The mount also needs to recognize SQLite's index on kernels before Linux 6.6. Mounts open files for direct IO, and
+//! these kernels refuse a shared mapping of such a file. So there the mount opens the index with the page cache
+//! instead. The same would not be enough for LMDB, which also maps its data file. That file needs direct IO, or LMDB's
+//! `pwrite` calls on it would not be atomic.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};

@@ -94,7 +94,8 @@ respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
 });
 respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| send_statfs(reply, capacity, space));
 
-/// The `open(2)` flags by which the mount makes the handle of a new file. The program's access mode stays as it is.
+/// The `open(2)` flags from which the mount makes the handle of a new file. They may differ from the program's flags,
+/// but give the program no further access: the kernel keeps the access mode that the program has asked for.
 fn flags_of_creating_handle(flags: i32) -> i32 {
     // Under the option `pages`, a read-only handle would use the page cache. The handle that creates a file always
     // bypasses that cache, so `O_RDWR` stands in for `O_RDONLY`.
@@ -127,8 +128,8 @@ fn send_statfs(reply: ReplyStatfs, capacity: Capacity, space: Space) {
     reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
 }
 
-/// The reply to `setattr`. The kernel may not cache its attributes: the kernel accepts this kind of reply even after an
-/// invalidation that is newer, and would then keep outdated attributes.
+/// The reply to `setattr`, with a cache time of zero. The kernel accepts this kind of reply even if the mount has
+/// invalidated the attributes meanwhile. With a cache time, the kernel would then keep outdated attributes.
 pub struct SetattrReply(pub ReplyAttr);
 
 impl Respond for SetattrReply {
@@ -154,8 +155,8 @@ impl Respond for DirectoryReply {
         match outcome {
             Ok(opened) => {
                 let mut handle = opened.open.into_handle().0;
-                // While the majority is lost, the open may have been permitted by outdated permissions. The flag makes
-                // the mount check them again before it lists the directory.
+                // While the cluster has no majority, the open may have been allowed by outdated permissions. The bit
+                // `UNCHECKED` in the handle makes the mount check the permissions again before it lists the directory.
                 if opened.is_unchecked {
                     handle |= UNCHECKED;
                 }

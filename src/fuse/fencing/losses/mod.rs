@@ -10,9 +10,10 @@
 //! 2. The session ends, and `b` is lost.
 //! 3. `keelfs sync` starts. It is a new process, and never opens `b`. If it succeeded, `rm` would delete the only copy.
 //!
-//! So the rules are about whole [programs](crate::callers::program), such as that shell with all its commands. A
-//! program is identified by the *SIDs* of its processes, the ids that setsid(2) assigns. Below, "older" means that the
-//! program or the open file existed at the time of the loss:
+//! So the rules are about whole [programs](crate::callers::program), such as that shell with all its commands. In the
+//! example, `keelfs sync` fails because it belongs to the same program as `cp`. A program is identified by the *SIDs*
+//! of its processes, the ids that setsid(2) assigns. Below, "older" means that the program or the open file existed at
+//! the time of the loss:
 //!
 //! | the caller | fails with `EIO` |
 //! |---|---|

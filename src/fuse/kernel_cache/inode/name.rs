@@ -69,7 +69,8 @@ impl KernelInode {
     }
 
     /// Whether the kernel certainly has the newest mode, owner and number of links. That matters where names are
-    /// cached: a cached name causes no lookup, so the mount has no occasion to repeat the kernel's permission check.
+    /// cached. In a lookup, the mount can repeat the kernel's permission check. But a cached name causes no lookup, so
+    /// the kernel's own check must then be right.
     pub fn has_known_permissions(&self) -> bool {
         let has_sent_newest = self.accepted.is_same_except_size(DecisiveAttributes::of(&self.newest));
         // The kernel can discard a reply without telling the mount. `needs_recheck` says that it may have discarded the

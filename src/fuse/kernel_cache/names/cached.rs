@@ -1,8 +1,8 @@
 //! Tracks the names that the kernel has cached, and waits until they have expired.
 //!
-//! A cached name can only expire: the notification that would drop it locks the directory, and so could deadlock. When
-//! another client changes such a name, the change completes only after this mount has confirmed that it has heard of
-//! the change. The mount delays that confirmation until the name has expired.
+//! The mount cannot make the kernel drop a cached name: the notification for that locks the directory, and so could
+//! deadlock. So when another client changes a cached name, this mount waits until the name has expired. Only then does
+//! it confirm that it has heard of the change, which lets the change complete.
 //!
 //! Meanwhile the name is *in doubt*. Before the kernel uses a cached name, it needs the attributes of the parent, to
 //! check the permissions. For a name in doubt, the mount makes the kernel request those attributes, and
@@ -14,9 +14,9 @@
 //! 1. A thread looks up the name, and sleeps until the mount replies.
 //! 2. The reply wakes the thread. When the thread gets a processor, which may be much later, it *processes* the reply:
 //!    it stores the name in the kernel's cache. The cache time begins now, but the kernel does not report that.
-//! 3. The mount finds a *proof* that step 2 is over. Either the thread sends its next request, or
-//!    [`/proc` shows](crate::callers::threads) that it has slept again or run in user mode. (If a thread could sleep
-//!    within step 2, its lookup gets no grant.)
+//! 3. The mount finds a *proof* that step 2 is over. Either the thread sends its next request, or `/proc`
+//!    [shows](crate::callers::threads) that it has slept again or run in user mode. A sleep in the middle of step 2
+//!    would be a false proof, so a lookup in which that could happen gets no grant.
 //! 4. The mount counts the grant's time from the proof, so the grant never ends before the name has expired.
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
@@ -164,8 +164,8 @@ impl CachedNames {
     /// * If an inode changes, the name that leads to it is put in doubt too. With a cached name the kernel sends no
     ///   lookup, and only a lookup would bring it the inode's new owner or ACL.
     ///
-    /// Returns the parents of the names of the second kind. The kernel must be made to drop the attributes of these
-    /// directories, so that it requests them before it uses one of the names.
+    /// Returns the directories of the names that lead to changed inodes. The kernel must be made to drop the attributes
+    /// of these directories, so that it requests them before it uses one of the names.
     pub fn prepare_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
         // This overwrites no pending grants: the proxy awaits `wait_for_touched` before it calls this method again.
@@ -236,8 +236,8 @@ impl CachedNames {
         for requester in requesters {
             let Requester { thread, arrived } = requester;
             let first_look = first_looks.entry((thread.tid, arrived)).or_insert_with(|| FirstLook::at(thread.tid));
-            // A thread that only computes may never give a proof. So from `LATE_TIME` after its request,
-            // `has_processed_reply` also accepts that the thread has had enough run time.
+            // A thread that only computes may never give a proof. So once `LATE_TIME` has passed since its request,
+            // `has_processed_reply` is satisfied if the thread has had enough run time to process a reply.
             if first_look.has_proof() || thread.has_processed_reply(LATE_TIME) {
                 self.grants().apply_reply(requester, now());
             }
@@ -275,7 +275,8 @@ impl CachedNames {
 
 /// For how many ticks of its clock the kernel may cache a name.
 ///
-/// A change waits for a name for [`STALLED_THREAD_TIME`] at most. Beyond the cache time, that wait must cover a margin.
+/// A change waits for a name for [`STALLED_THREAD_TIME`] at most. The cache time must be shorter by a margin, so that
+/// the mount sees the name expire within that wait.
 fn cache_ticks(tick: Duration) -> Option<u32> {
     // The kernel still uses a name in the tick in which its time ends (`fuse_dentry_revalidate`).
     let last_tick = tick;

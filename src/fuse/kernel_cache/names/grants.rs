@@ -11,7 +11,8 @@
 //! 3. The grant expires. It ends earlier if a program removes or renames the name through this mount: the kernel drops
 //!    or moves the cached name itself, when that program's thread processes the reply to the change.
 //!
-//! Nothing here reads a clock, so a model can drive it. Times are durations on the kernel's monotonic clock.
+//! Nothing here reads a clock, so that tests can simulate the time. Times are durations on the kernel's monotonic
+//! clock.
 
 use crate::callers::threads::Progress;
 use keelfs_fs::{Ino, Location, Name};

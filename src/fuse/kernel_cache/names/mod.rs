@@ -5,9 +5,10 @@
 //! cached `etc/app.conf`, and another mount renames a new file to that name. This mount hears of the rename, waits
 //! until the name has expired, and only then confirms the change to its node. The rename completes after that.
 //!
-//! That wait is not enough. The 40 ms count from when the thread processes the reply to its lookup. A thread that gets
-//! no processor time may do so only after the mount's lease has ended and the rename has completed, and would then make
-//! the old name valid. So correctness depends on a second wait:
+//! That wait is not enough, because the rename does not wait for this mount without limit. The 40 ms begin only when
+//! the thread that has looked up the name runs again, and stores the reply in the kernel's cache. A thread that gets no
+//! processor time may do so after the rename has completed, and would then make the old name valid. So correctness
+//! depends on a second wait:
 //!
 //! 1. A cached name is *in doubt* once the mount has heard of a change that touches it.
 //! 2. Before the kernel uses a name, it checks the permission to search the parent. While a name is in doubt, the

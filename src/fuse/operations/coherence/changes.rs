@@ -1,13 +1,16 @@
-//! Prepares the kernel for the replies from which it computes new attributes itself.
+//! Keeps the kernel's attributes of an inode right when this mount writes to the file, or removes one of its names.
 //!
-//! The kernel keeps a [*copy*](super) of each inode's attributes, and updates it after some replies. After a write of 5
-//! bytes at the offset 100, it raises the size in the copy to at least 105. After an unlink, it subtracts one from the
-//! link count. Any update of the copy makes the kernel *discard* the attributes in the replies to requests that began
-//! earlier. The mount keeps a *record* of what the kernel may have of each inode, so that record must learn of both.
+//! The kernel keeps a [*copy*](super) of each inode's attributes, and after these changes it updates the copy by
+//! itself. After a write of 5 bytes at the offset 100, it raises the size to at least 105. After an unlink, it
+//! subtracts one from the link count.
 //!
-//! The mount can also correct the kernel by a *notification*, a message without a request. A request that sends one
-//! holds the inode's *update lock*. A *protected* reply brings a value that no notification can bring, such as a new
-//! mode, and must not be discarded. So a write waits for protected replies before it causes an update.
+//! Each update has a side effect: the kernel *discards* the attributes in the replies to requests that began earlier.
+//! The mount keeps a record of what the kernel may have of each inode, and enters both the update and its side effect
+//! there. Some replies are *protected*: they must not be discarded, because they are the only way to bring the kernel a
+//! value such as a new mode. So a write waits until the kernel has processed those replies.
+//!
+//! The mount can also correct the copy by a *notification*, a message that it sends without a request. Only the holder
+//! of the inode's *update lock* may send notifications.
 
 use crate::kernel_cache::inodes::ResizeGuard;
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -59,9 +62,10 @@ impl Call {
 
     /// Run a `change` that removes a name of the inode `seen`.
     ///
-    /// When the kernel processes the reply, it subtracts one from the link count in the copy. If another reply had
-    /// already lowered the count from 2 to 1, a file that still has a name would end up with 0. So this holds the
-    /// update lock during the change, and afterwards delays other replies until the kernel has subtracted.
+    /// When the kernel processes the reply, it subtracts one from the link count in the copy. Suppose that a file has
+    /// two names, and the reply to another request brings the new count 1 first. The subtraction would then give 0,
+    /// although the file still has a name. So this holds the update lock during the change, and afterwards delays other
+    /// replies until the kernel has subtracted.
     ///
     /// The last name needs neither step, because the count then ends at 0 in either order.
     pub async fn run_unlink<T, E>(
@@ -71,7 +75,8 @@ impl Call {
     ) -> Result<T, E> {
         let is_last_name = seen.kind == FileKind::Directory || seen.nlink == 1;
         if is_last_name {
-            // The kernel will forget the inode by itself once it is unused. Until then, the cluster must keep it.
+            // The cluster must keep the removed inode while the kernel knows it. Record the removal, so that the mount
+            // counts the inode as in use until the kernel forgets it, which the kernel now does by itself.
             self.handles().note_removal(seen.ino);
             return change.await;
         }

@@ -9,7 +9,8 @@
 //! 3. The other mount's machine fails, before the mapped index is written back.
 //! 4. The program gets the shared lock, and trusts an outdated index.
 //!
-//! So the mount records the *conflict* of step 1, and lets the wait of step 2 fail.
+//! So the mount remembers the failure of step 1 (a *conflict*), and refuses the shared lock of step 2 instead of
+//! letting the program wait.
 
 use super::request::LockRequest;
 use crate::abi::waiting::Signal;

@@ -59,8 +59,9 @@ impl Call {
 
     /// Copy a grant to the name `to`, which gets the remaining cache time of the renamed name.
     ///
-    /// The new name must pass the same checks as in a lookup. The mount cannot prevent the caching here, so if the
-    /// checks fail, this waits until the time has run out.
+    /// A lookup lets the kernel cache a name only after some checks (`may_cache`), and the new name must pass them too.
+    /// But after a rename, the kernel caches the new name in any case. So if the checks fail, this delays the reply
+    /// until the cache time has run out.
     async fn copy_grant(&self, names: &CachedNames, id: GrantId, to: &Location) {
         let Some(copy) = names.grants().copy(id, to) else { return };
         // The query brings the new name into the proxy's cache, where `may_cache` looks for it.

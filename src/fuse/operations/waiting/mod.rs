@@ -3,13 +3,14 @@
 //! Two kinds of calls must not wait:
 //!
 //! * `df` must answer meanwhile, and so must `ls -l` of the directory above the mount. Both examine the mount point. So
-//!   during an outage, requests about the root of the mount, or of a bind mount of it, get the *last known* answers
-//!   instead of *current* ones ([`last_known`], [`xattrs`]). Those answers include permissions, which may have changed
-//!   since, so the mount checks the caller again later ([`unchecked`]).
+//!   during an outage, requests about the root of the mount, or about the root of a bind mount, get the *last known*
+//!   answers, which may be outdated ([`last_known`], [`xattrs`]). The kernel may then allow an access by outdated
+//!   permissions, so the mount checks the caller again later ([`unchecked`]).
 //! * A killed process must be able to end meanwhile, although its exit normally waits until its locks are released and
 //!   its mapped pages are written back ([`exits`]).
 //!
-//! [`substitute`] serves both: it races the normal work of a request against a substitute result.
+//! [`substitute`] serves both kinds: it runs the normal work of a request, but ends the wait with a substitute result
+//! during an outage.
 
 mod exits;
 mod last_known;

@@ -61,9 +61,9 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // Only the owner may make or change a folder for temporary files, because such a folder also deletes files
-            // in subdirectories to which the caller has no access. The first two commands make such a folder.
-            // `SetDefaultTtl` concerns one only if the directory is a folder already.
+            // In a *folder for temporary files*, new files expire at any depth, even in subdirectories to which the
+            // caller has no access. So only the owner may make or change such a folder. The first two commands make
+            // one. `SetDefaultTtl` needs the check only if the directory is such a folder already.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
                 let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
                 if makes_folder || self.is_temporary_folder(ino).await? {
