@@ -1,5 +1,6 @@
-//! Downtime: the time between the last entry of one leader and the first entry of the next, if it is longer than a
-//! failover.
+//! Lets a new leader count the time during which the cluster had no leader, so that files still expire on time. That
+//! *downtime* lasts from the last entry of one leader to the first entry of the next, and is counted only if it is
+//! longer than a failover.
 //!
 //! Only leaders advance [cluster time](crate::base::clock), and a new leader continues from the *stamp*, the cluster
 //! time, of the last entry. So the time since that entry would be lost. For example, a file is to expire in ten
@@ -9,9 +10,9 @@
 //! So each node remembers the last stamp that it has seen, and when it saw that stamp. It also writes both to disk as
 //! its *record*, for use after a restart. The stamp plus the time since then is the node's *estimate* of what the
 //! cluster time would be now. Before a leader stamps its first entry, it asks the voters for their estimates, and
-//! continues from the latest time that a majority of the estimates reach. Nothing expires early as long as fewer than a
-//! majority of the clocks are wrong. If the leader has itself seen a stamp within [`DOWNTIME_MIN`], little time can be
-//! lost, and it does not ask.
+//! continues from the latest time that a majority confirms: of the estimates 10, 20 and 30, that is 20. Nothing expires
+//! early as long as fewer than a majority of the clocks are wrong. If the leader has itself seen a stamp within
+//! [`DOWNTIME_MIN`], little time can be lost, and it does not ask.
 //!
 //! An estimate is valid for one term only. Within a term, cluster time passes like real time, but between two terms it
 //! may have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. An estimate from a stamp of

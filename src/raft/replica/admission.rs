@@ -21,11 +21,13 @@ const FOUNDING_TIME: Duration = Duration::from_secs(10);
 impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
-    /// A node that founds a cluster alone would lead it at once. That would be wrong if the cluster exists already, and
-    /// only this node's disk was lost. So the node first waits for its admission, which gives the members of an
-    /// existing cluster the time to connect. Such a member either rejects this process, which ends it, or sends a
-    /// membership with further voters. In the second case this node alone is no majority any more, and this call fails
-    /// unless enough of those voters admit the node within [`FOUNDING_TIME`].
+    /// A node that founds a cluster alone first waits for its admission. Otherwise it would lead at once, which is
+    /// wrong if the cluster exists already, and only this node's disk was lost. The wait gives the members of an
+    /// existing cluster the time to connect.
+    ///
+    /// Such a member either rejects this process, which ends it, or sends a membership with further voters. In the
+    /// second case this node alone is no majority any more, and this call fails unless enough of those voters admit the
+    /// node within [`FOUNDING_TIME`].
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;

@@ -17,9 +17,9 @@ impl Replica {
     /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
-        // A restarted voter may have been the leader, and has forgotten which leases it gave. So it does not vote for
-        // the time `voter_lease`, within which they all end. This node does not know when a voter has restarted, so it
-        // counts from the moment at which the voter's new process first connected here.
+        // A voter does not vote for the time `voter_lease` after its start. It may have been the leader, and has
+        // forgotten which leases it gave, but they all end within that time. This node does not know when a voter has
+        // restarted, so it counts from the moment at which the voter's new process first connected here.
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;

@@ -51,9 +51,10 @@ pub(super) fn spawn_tasks(
     spawn(raft, parts, hung_disk::run);
 }
 
-/// A node whose disk was emptied, or is an old copy, has forgotten its votes. So openraft starts with elections turned
-/// off, and this task turns them on when a majority has checked and *admitted* this process. Afterwards, the task keeps
-/// introducing the process to the members: if the node was removed, the process learns that from their rejection.
+/// Let this node take part in elections once a majority has checked and *admitted* this process. openraft starts with
+/// elections turned off, because a node whose disk was emptied, or is an old copy, has forgotten its votes. Afterwards,
+/// the task keeps introducing the process to the members: if the node was removed, the process learns that from their
+/// rejection.
 async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let Parts { own, peers, admission, .. } = &*parts;
     match admission.ask_for_admission(peers, *own).await {

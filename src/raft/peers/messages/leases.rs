@@ -24,8 +24,8 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     pub term: u64,
-    /// The leader's last entry, which the holder of a new lease must apply first, before it answers any read. The
-    /// leader may have made the entries up to this one visible without waiting for the holder's report.
+    /// The index of the leader's last entry. The holder of a new lease must apply that entry before it answers any
+    /// read. The leader may have made the entries up to this one visible without waiting for the holder's report.
     pub first: u64,
     /// How long the lease lasts on the leader, from when the request arrived there. The holder counts from when it sent
     /// the request, so that the lease ends earlier for the holder. 0: no lease is granted.

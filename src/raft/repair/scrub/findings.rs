@@ -1,8 +1,9 @@
 //! Verifies single parts of what is stored, and describes their damage as *findings*.
 //!
 //! The [scrub](super) reads all that a node stores, to find damage before the data is needed. A *part* is a log entry,
-//! a body or the Raft snapshot. A finding says which part is damaged, and names the first files that are affected.
-//! Damage to an entry or a body counts only while this node needs it ([`is_needed`]).
+//! a *body* (the file data that was written with an entry), or the Raft snapshot. A finding says which part is damaged,
+//! and names the first files that are affected. Damage to an entry or a body counts only while this node needs it
+//! ([`is_needed`]).
 
 use crate::base::blocking::{blocking, io_error};
 use crate::parts::Parts;

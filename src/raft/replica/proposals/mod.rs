@@ -13,6 +13,9 @@
 //!
 //! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
 //! has failed, and the client may try again. A proposal is valid only in the term in which it was stamped.
+//!
+//! The public methods return boxed futures, and the large ones are `#[inline(never)]`. Otherwise each crate that awaits
+//! them would compile them again.
 
 mod late;
 mod space;
@@ -120,8 +123,9 @@ impl Replica {
     ) -> Result<Proposed, TryError> {
         let leader = self.leading()?;
         if let Some(client_time) = client_time {
-            // The check for lateness below uses the cluster time of the state, which stands still in an idle cluster.
-            // So if the request is too old by this leader's clock, first advance that time with an entry, a *tick*.
+            // The check for lateness below uses the cluster time of the state, which advances only with entries. In an
+            // idle cluster, an old request would therefore look recent. So if the request is too old by this leader's
+            // clock, first advance the state's time with an entry, a *tick*.
             self.tick_if_late(leader, client_time).await?;
         }
         if client_time.is_some() && omits_body(&request, &body) {

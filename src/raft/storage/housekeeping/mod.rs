@@ -4,7 +4,8 @@
 //! *round* of the task looks at the [`disks`], and checks whether one of three steps is due:
 //!
 //! 1. Write a snapshot, so that a restart has fewer entries to replay ([`snapshots`]).
-//! 2. *Purge* the entries that the snapshot covers. That removes only the headers, and leaves the bodies ([`purge`]).
+//! 2. *Purge* the entries that the snapshot covers ([`purge`]). An entry's *body*, the data that was written with it,
+//!    stays on disk, because the log is also where files keep their contents.
 //! 3. *Reclaim* the space of the bodies to which no file refers ([`reclaim`]).
 //!
 //! While writes continue, the growth of the log makes these steps due. When writes pause, the steps run once more.
@@ -61,7 +62,8 @@ impl Housekeeping {
         // A leader records for the status how far each member lags, and gives up leadership if its own disk is full.
         self.record_lags();
         self.transfer_if_full().await;
-        // The view of a backup that has stopped reading would keep its bodies forever.
+        // A backup reads from a *view*, an older state whose bodies must stay. End the views that nobody reads any
+        // more, which would otherwise keep those bodies forever.
         self.parts.views.end_idle();
 
         let metrics = self.parts.metrics.now();

@@ -47,9 +47,9 @@ impl Housekeeping {
         schedule.may_begin(state.cluster_time(), waited)
     }
 
-    /// While space is short, snapshots are due sooner, because only the bodies of purged entries can be reclaimed. But
-    /// a snapshot must fit on the disk, and snapshots must not be most of what is written. The log has grown by
-    /// `log_bytes` since the last snapshot.
+    /// While space is short, snapshots are due sooner: the data of an entry can be freed only after the entry is
+    /// purged, and only entries that a snapshot covers can be purged. But a snapshot must fit on the disk, and
+    /// snapshots must not be most of what is written. The log has grown by `log_bytes` since the last snapshot.
     fn snapshot_is_due_while_short(&self, log_bytes: u64, last: &LastRounds) -> bool {
         let (free_bytes, snapshot_bytes) = self.parts.log.space_for_snapshot();
         // Four times the snapshot's size keeps snapshots a small part of what is written. But the threshold is never

@@ -8,8 +8,8 @@
 //!
 //! * The state is only in memory. The log is durable, and so is an occasional Raft snapshot: the state at one index.
 //!   A start loads the newest Raft snapshot and replays the later entries, without their bodies.
-//! * A committed entry waits here until each node and mount with a [lease](crate::leases) has *heard* the entry, which
-//!   means that none of them gives an answer that the entry outdates.
+//! * A committed entry is not applied at once. Nodes and mounts with a [lease](crate::leases) answer reads from their
+//!   own memory. So the entry waits until each of them has *heard* it, and no longer gives answers that it outdates.
 //! * Entries are applied in batches. A batch is published before its proposers get their replies, so a client that has
 //!   a reply finds its effect. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 //!
@@ -239,7 +239,8 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session that need not be told of this entry's events. [`NO_SESSION`]: all sessions must be told.
+/// The session that need not be told of the changes that this entry makes (its *events*). [`NO_SESSION`]: all sessions
+/// must be told.
 ///
 /// When a program changes a file through a mount, the kernel itself *raises* the events: it notifies the programs that
 /// watch the file on that mount. So only the other sessions must be told. A compare-and-swap is an exception: the

@@ -1,9 +1,10 @@
 //! The requests that can lead to a new leader: for a vote, and for a transfer of leadership.
 //!
-//! A leader is *trusted* while no other node can be elected, and only for that time does it give
-//! [leases](crate::leases). Reads under a lease could be stale if another leader were elected earlier. So a node asks
-//! for no votes while a leader may still be trusted, and a leader transfers leadership only after all its leases have
-//! ended.
+//! A leader gives other nodes [leases](crate::leases), under which they answer reads without asking it. Those reads
+//! could be stale if another leader were elected before the leases have ended. So a leader gives leases only for the
+//! time in which it is *trusted*: the time in which no other node can be elected. Two rules here protect that time. A
+//! node asks for no votes while a leader may still be trusted, and a leader transfers leadership only after all its
+//! leases have ended.
 
 use super::connection::{Connection, unreachable};
 use crate::base::types::{Types, entry_id, log_id};
