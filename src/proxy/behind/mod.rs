@@ -1,11 +1,11 @@
-//! Write-behind: a busy client completes changes in memory, and sends them to the cluster later.
+//! Write-behind: a client that makes many changes completes them in memory, and sends them to the cluster later.
 //!
-//! That is safe only for inodes that nobody else can see or change meanwhile. So the client first *borrows* them: a log
-//! entry, the *grant*, delegates them to the client's session, their *holder*. For example, `tar` unpacks many files
-//! into a directory:
+//! That is safe only for inodes that nobody else can see or change meanwhile. So the client first *borrows* the inodes,
+//! by a log entry that is called a *grant*. The borrowed inodes are the client's *delegation*. For example, `tar`
+//! unpacks many files into a directory:
 //!
-//! 1. The first few commands are *synchronous*: each waits for the cluster. Then [`policy`] finds the client busy, and
-//!    the client asks for a grant of the directory.
+//! 1. The first few commands are *synchronous*: each waits for the cluster. Then [`policy`] decides that borrowing
+//!    pays, and the client asks for a grant of the directory.
 //! 2. The response brings a copy of the directory's inode into the [`Shadow`](keelfs_fs::Shadow), a small state machine
 //!    in the client. Each further command runs on the shadow, is appended to the [`queue`], and returns at once
 //!    ([`changes`]). Queries about borrowed inodes go to the shadow too ([`reads`]).

@@ -66,8 +66,8 @@ impl Client {
         self.query_member(node, address, Query::Losses, deadline).await
     }
 
-    /// The fenced and restarted programs that this member knows. `None`: it does not answer, or runs an earlier
-    /// release.
+    /// The programs whose changes a mount refuses, or which it has restarted, as this member knows them. `None`: it
+    /// does not answer, or runs an earlier release.
     pub async fn incidents_of(
         &self,
         node: NodeId,

@@ -1,13 +1,14 @@
-//! The task that keeps the lease of a client with a [cache](super::cache).
+//! The task that keeps a client's *lease*: the right to answer queries from its [cache](super::cache) for a short time.
+//! While the lease lasts, the client's node tells the client of changes before they complete.
 //!
 //! The task asks for a lease when a query finds none. Then it sends one `RenewLease` after the other. Each request
 //! waits at the node until there is something to invalidate, or the lease must be extended. For example, another client
 //! writes to a file. The node responds with the file's inode, and the client drops its answers about that file. The
 //! client's next request confirms that, and only then can the write complete.
 //!
-//! The client's *own commands* are an exception. The cache drops what such a command touches until its reply arrives,
-//! so the client asks the node to send no invalidations for own commands. If a reply never arrives, the command may
-//! still be executed at any time, and nothing would tell the cache. In that case the client ends the lease.
+//! The client asks the node to send no invalidations for the client's *own commands*, because the cache itself drops
+//! what such a command touches, until the reply arrives. If a reply never arrives, the command may still be executed at
+//! any time, and nothing would tell the cache. In that case the client ends the lease.
 //!
 //! The lease also ends when the node does not renew it, and when the client moves to another node or is idle. The
 //! cached answers are not used again after the lease has ended.

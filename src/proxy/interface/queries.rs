@@ -1,12 +1,16 @@
 //! How a *front end* (a mount, the library or the gateway) runs queries.
 //!
-//! The first of these that has the answer serves a linearizable query:
+//! A linearizable query gets its answer from the first of these sources that has one:
 //!
 //! 1. Write-behind (`behind`), if it is on. It has copies of the inodes that are delegated to this client, with the
 //!    *queued changes*, which have completed here but may not have reached the cluster.
-//! 2. The cache, which is valid while the client has a lease from a node.
+//! 2. The cache. It is valid while the client has a *lease*: a node's promise, for a short time, to tell the client of
+//!    each change before the change completes.
 //! 3. The node of that lease, whose answer may then be cached.
 //! 4. Any node. That answer is just as fresh, but is not cached.
+//!
+//! Some methods return a boxed future and are `#[inline(never)]`. Otherwise their large futures would be compiled again
+//! in each crate that awaits them.
 
 use crate::client::Answered;
 use crate::{Proxy, View};

@@ -1,9 +1,10 @@
-//! How a command is queued, or else prepared to be sent synchronously.
+//! Decides whether a client with write-behind can complete a command in its own memory, and does so if it can.
 //!
-//! With write-behind, a client *borrows* inodes: a log entry, the *grant*, delegates them to the client. The client
-//! executes commands on the *shadow*, a state with copies of these inodes, and queues the commands. A task, the
-//! *sender*, sends the queue, asks for grants, and finally *returns* the inodes. A command that is not queued is
-//! *synchronous*: its caller sends it, and waits for the cluster. [`Holder`] has the shadow and the queue.
+//! The client first *borrows* inodes from the cluster, by a log entry that is called a *grant*. It executes commands on
+//! its copies of these inodes, the *shadow*, and queues the commands. [`Holder`] has the shadow and the queue.
+//!
+//! A task, the *sender*, sends the queue, asks for grants, and finally returns the inodes. A command that is not queued
+//! is *synchronous*: its caller sends it, and waits for the cluster.
 //!
 //! The shadow can execute a command only if it has all inodes that the command uses. For example, a program unlinks
 //! `a/b`, and nothing is borrowed yet. The shadow says that it lacks the directory `a`, and the inode with the name
@@ -40,7 +41,8 @@ use steps::{LookupResult, NextStep, Preparation};
 
 impl WriteBehindClient {
     /// Execute a command on the shadow and queue it, if possible. `look_up` and `prefetch` run the queries that prepare
-    /// a grant.
+    /// a grant. Fails if the calling program is *fenced*: it may have lost queued changes, and must make no further
+    /// ones. Commands about locks are allowed even then.
     pub async fn queue<'a>(
         &self,
         call: CommandCall<'_>,
@@ -50,8 +52,8 @@ impl WriteBehindClient {
     ) -> Result<Queueing, Failure> {
         let command = call.command;
         check_body(command, call.body)?;
-        // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes. Only
-        // `queue_close` puts it into the queue.
+        // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes. This
+        // function never queues it (`queue_close` does), so wait until the cluster has the changes.
         if matches!(command, Command::Closed { .. }) {
             self.wait_all_confirmed(deadline).await?;
             return Ok(Queueing::Synchronous);

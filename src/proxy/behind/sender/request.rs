@@ -21,10 +21,11 @@ pub(super) struct PendingFlush {
     pub(super) flush: Flush,
     /// The concatenated data of the entries.
     pub(super) body: Bytes,
-    /// The changes' sizes, and the objects that they touch. The final answer releases both, in the queue and the cache.
+    /// The sizes of the changes, and the inodes and names that they touch. Until the final answer, the sizes count
+    /// towards the queue's limit, and the cache treats what is touched as outdated.
     pub(super) payload: Payload,
-    /// When the request was first sent. A confirmation extends the client's delegation from this moment, by the time
-    /// since the boot, which counts a sleep of the machine too. The other clock, `at`, measures the round trip.
+    /// When the request was first sent, by two clocks. `at` measures the round trip. `since_boot` continues while the
+    /// machine sleeps, and is the moment from which a confirmation extends the client's right to write behind.
     pub(super) sent: SendTime,
 }
 
@@ -42,8 +43,8 @@ impl PendingFlush {
 /// The request for these entries. Each try sets its own `wait_ms`, the time for which the client waits.
 ///
 /// Like a command, the request carries `first_outstanding`, the session's lowest sequence number that still awaits a
-/// reply. The cluster no longer executes commands with lower numbers, so an abandoned command cannot follow the
-/// entries.
+/// reply. The cluster then no longer executes commands with lower numbers. Otherwise a command that the client has
+/// given up could arrive late, and be executed after these newer entries.
 pub(super) fn flush_request(session: &Session, entries: Vec<Queued>) -> Flush {
     Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
 }

@@ -4,8 +4,10 @@
 //! for the attributes of each of its inodes.
 //!
 //! The node gives each answer its *dependencies*, the inodes and names whose change would outdate it. A cached answer
-//! is *current* if no dependency was touched since the answer was requested, and is used only while the client's lease
-//! is valid too. A *fill* is a request whose answer may be cached. The [parent](super) has an example.
+//! is *current* if none of its dependencies may have changed since the answer was requested. It is used only while the
+//! client also has a valid lease, under which the node reports such changes.
+//!
+//! A *fill* is a request whose answer may be cached. The [parent module](super) has an example.
 
 use super::parts::{Cache, Lease};
 use super::values::{Cached, Key, Value};
@@ -67,8 +69,8 @@ impl Cache {
         self.entries.get(key).filter(|cached| lease.is_current(cached))
     }
 
-    /// Cache an answer, and the answers to other queries that follow from it. The node forbids that by sending no
-    /// dependencies.
+    /// Cache an answer, and the answers to other queries that follow from it. If the node has sent no dependencies,
+    /// nothing may be cached.
     pub(crate) fn store_answer(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         // A deliberate bug that the tests must find: invalidations between the request and its answer are ignored.
