@@ -1,8 +1,9 @@
 //! Turns the paths in the arguments of a subcommand into one cluster, and paths of its tree.
 //!
-//! A [`GivenPath`] is a path in the tree if it is absolute, and a local path if it is relative. For example, if the
-//! tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app` means `/app/note` in that mount's
-//! cluster. Throughout this file, `typed` is a local path as the user has typed it.
+//! A user can name a file in two ways ([`GivenPath`]). An absolute path is a *path in the tree*: it begins at the root
+//! of the replicated file system, and needs no mount. A relative path is a *local path*, which must lead into a mount
+//! on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app`
+//! means `/app/note` in that mount's cluster. Throughout this file, `typed` is a local path as the user has typed it.
 //!
 //! In `txn` and `lock --publish`, a path in the tree may lack its first slash. There a relative path has two possible
 //! meanings ([`GivenPath::Either`]), and [`disambiguate`] chooses one.
@@ -54,8 +55,8 @@ pub async fn all(
     }
 
     // A cluster that the user names, as with `--node`, always wins. Otherwise, if all paths are local, the cluster is
-    // the one that the first mount shows. But a path in the tree must mean the same file as it does in a subcommand
-    // without local paths. With such a path, `find` therefore searches as it does for those subcommands.
+    // the one that the first mount shows. If some path is in the tree, `find` searches for the cluster as it does
+    // without local paths, so that a path such as `/app/note` means the same file whatever the other arguments are.
     let are_all_local = with_mounts.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
     let first_mounted = with_mounts.iter().find_map(|(_, found)| found.as_ref());
     let remote = match first_mounted {

@@ -312,8 +312,8 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     }
 }
 
-/// The advice for a node with a broken invariant. A node that replaces it copies its state from the remaining nodes, so
-/// a replacement helps only if one of them is intact.
+/// The advice for a node with a broken invariant. A new node in its place would copy the state of the remaining nodes,
+/// so a replacement helps only if one of them is intact.
 fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     if nodes.iter().any(|node| node.error.is_none() && node.broken.is_none()) {
         "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it with \

@@ -208,7 +208,8 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
     match probe::health(path) {
         Health::Responds => match difference(&processes, path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
-            // The process that serves the path shows no difference. So a process of another release is a former mount.
+            // At least one process fits what is wanted, and counts as the current mount. So if another process runs
+            // another release, it serves a former mount.
             None if processes.into_iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
@@ -314,8 +315,8 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     }
 
     // `mount -o remount,ro` makes a mount read-only without changing the arguments of its process, so look at the
-    // kernel's flag `ro`. That flag is compared only for a node's mount. A client's mount may have the flag without the
-    // option, because the client's certificate allows only reading.
+    // kernel's flag `ro`. That flag is compared only for a node's mount, because a client's mount also has the flag,
+    // without the option, if the client's certificate allows only reading.
     let is_node_mount_read_only = *is_of_node && table::mounted_at(path)?.has("ro");
     if is_node_mount_read_only && !comparable_options(options)?.read_only {
         return Some(format!("is read-only, but {file} does not ask for that"));

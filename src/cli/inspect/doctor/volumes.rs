@@ -1,5 +1,6 @@
-//! Finds the containers, services and other processes that still use a dead or replaced mount, a deleted volume, or the
-//! local directory under a mount.
+//! Finds the containers, services and other processes that need a restart, because they no longer see what the
+//! machine's mount shows. They may use a dead or replaced mount, a deleted directory, or the local directory that the
+//! mount hides.
 //!
 //! A container keeps the mount that it got at its start. For example, the process of a mount is killed, and the machine
 //! mounts again. The machine's mount is then healthy, but the container still has the dead one, and fails until it is

@@ -44,7 +44,8 @@ impl Verdict {
     /// Checks the cluster. This takes at most nine tenths of the timeout, so that the caller still has time for the
     /// file of `--news`.
     async fn of(args: &RemoteArgs) -> ExitResult<Verdict> {
-        // The requests get only eight tenths. So they fail first, and their errors say more than `late` below does.
+        // The requests get only eight tenths of the timeout, so that they fail first: their errors say more than `late`
+        // below does.
         let shortened = RemoteArgs { timeout: args.timeout / 10 * 8, ..args.clone() };
         let ask_cluster = async {
             // Finding the cluster looks up names and reads files, and both can hang. So it gets its own thread.
