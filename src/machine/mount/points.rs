@@ -171,8 +171,8 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
     // lost. The next mount at this path reads the marker, and keeps failing the calls of programs that lost changes.
     //
     // A clean unmount of a running mount is the user's way to clear those errors, so it removes the marker. The marker
-    // of a dead or lazily unmounted mount must stay: that mount may have unreported losses. A mount holds a lock on its
-    // marker only while it runs, so the markers are selected before the unmount.
+    // of a dead or lazily unmounted mount must stay: that mount may have unreported losses. A running mount shows
+    // itself by a lock on its marker. The unmount ends that lock, so the markers are selected before it.
     let mut obsolete_markers = ForeignMarker::all(dir);
     obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;

@@ -4,9 +4,9 @@
 //! services and containers, unmounts, mounts, and starts the users again. After any failure, it tries to bring back
 //! whatever it has stopped or unmounted.
 //!
-//! If the machine has a node, that node starts the mount, with the options that the node has read at its own start. So
-//! the new mount gets the current options only if the node restarts, which takes long with many files. The machine
-//! first waits for its [`turn`] to stop the node. There are two moments for the restart:
+//! If the machine has a node, the node must restart too: it starts the mount, with the options that it has read at its
+//! own start. Machines stop their nodes one at a time, so this machine first waits for its [`turn`]. A restart takes
+//! long with many files, so its moment matters:
 //!
 //! * If the other nodes form a majority without the node, the old mount can work through them. So the node normally
 //!   restarts first, while the users still run.
@@ -57,7 +57,8 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
         return remount(&mounts, local, NodeRestart::AfterUnmount, show_step).await;
     }
 
-    // Check before the wait too, so that the user learns of a mistake at once. The lock is released for the wait.
+    // `remount` checks after the wait for the turn. Check now too, so that the administrator learns of a mistake at
+    // once. The lock is released for the wait.
     drop(lock_and_check(&mounts, local).await?);
     let permission = wait_for_turn(without_turn, show_step).await.map_err(with_nothing_changed)?;
     let restart = match permission {

@@ -36,8 +36,8 @@ fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
-    // The remedy needs a majority. A node can only have been removed, or its cluster replaced, by a cluster that works
-    // without the node. In any other case that is unknown, so the message also says what to do without a majority.
+    // The remedy needs a majority. If the node was removed, or its cluster was replaced, then a cluster is known to
+    // work without the node. In any other case that is unknown, so the message also says what to do without a majority.
     let has_working_cluster = DataDirectory::read_identity(data).is_ok_and(|identity| is_excluded(&identity));
     let condition = if has_working_cluster { "" } else { NEEDS_MAJORITY };
     ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))

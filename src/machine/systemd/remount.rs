@@ -1,8 +1,8 @@
 //! Mounts the lines of `/etc/fstab` again after the process of their mount was killed.
 //!
 //! A killed process leaves a *dead* mount in the kernel's table. systemd sees that entry, and so does not mount the
-//! line again. A node replaces its own dead mount, but no line of fstab, not even one that binds a directory of the
-//! node's mount elsewhere. So `keelfs-remount.service` runs [`watch`], which repairs all lines.
+//! line again. A node replaces its own dead mount. But it does not repair the lines of fstab, not even a bind mount of
+//! a directory in the node's mount. So `keelfs-remount.service` runs [`watch`], which repairs all lines.
 //!
 //! While nothing is mounted at a mount point, programs must not write to the local directory at that path. To prevent
 //! that, keelfs *closes* the directory: it makes the directory inaccessible, which lasts beyond the next boot.
@@ -77,8 +77,9 @@ fn close_directory(target: &Path) {
 
 /// Whether the keelfs mount at `target` is dead.
 ///
-/// A probe can tell, by a system call on the mount. But a probe at every check would keep the lease of an idle mount
-/// alive. So a mount is not probed if its process *announces* itself, by holding a socket open.
+/// A probe, which is a system call on the mount, can tell. But a probe at every check would count as a use: an idle
+/// mount would never give up its lease, and the changes of other clients would keep waiting for that mount. So a mount
+/// is not probed if it is *announced*: its process holds a known socket open, and so is evidently alive.
 fn is_dead(target: &Path) -> bool {
     let suspect = mounted_at(target).filter(|mount| mount.is_ours() && !is_announced(mount));
     suspect.is_some_and(|mount| probe::health_on(target, mount.device_numbers()) == Health::Dead)

@@ -7,7 +7,8 @@
 //! command has ended.
 //!
 //! Other machines may shut down at the same time, while our services still need a majority to save their data. So the
-//! machines inform each other by *notices*: sessions with a known label (see `majority`). This machine opens two kinds:
+//! machines inform each other by *notices*. A notice is a session in the cluster with a known label, which other
+//! machines see in the list of sessions (see `majority`). This machine opens two kinds:
 //!
 //! 1. While its services and mounts stop, a [`Notice::Mounts`] asks the nodes of other machines to stay.
 //! 2. Before its node stops, a [`Notice::Node`] tells the other nodes not to count on that node for the majority.
@@ -141,8 +142,8 @@ fn notice(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
     }
 }
 
-/// Waits until systemd stops no other unit. This includes engines, the logins of users, and services that do not
-/// declare that they use the tree.
+/// Waits until systemd stops no other unit. This includes container engines, the logins of users, and services that do
+/// not declare that they use the tree.
 async fn wait_for_services() -> ExitResult {
     let mut quiet_checks = 0;
     while quiet_checks < QUIET_CHECKS {
