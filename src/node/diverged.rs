@@ -9,7 +9,8 @@ use super::exit::{Exit, ExitError};
 use super::reserve::write_mark;
 use std::path::Path;
 
-/// The name of the mark in the data directory. It has nothing to do with fenced programs.
+/// The name of the mark in the data directory. Elsewhere, "fenced" describes a program that has lost a lock, which is
+/// unrelated.
 const MARK: &str = "fenced";
 
 /// Mark this data directory as that of a diverged node.

@@ -14,8 +14,9 @@
 //! ```
 //!
 //! Only `init` creates an identity, never a start: otherwise a node whose disk was replaced by an empty one would vote
-//! without knowing its earlier votes. The cluster records each node's instance and last start, so the other nodes
-//! reject a directory that was created again or is an old copy (`fs/commands/members.rs`).
+//! without knowing its earlier votes. The *instance* is a random id that `init` gives the directory. The cluster
+//! records each node's instance and the number of its last start, so the other nodes reject a directory that was
+//! created again or is an old copy (`fs/commands/members.rs`).
 //!
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
@@ -362,9 +363,9 @@ impl DataDirectory {
     /// Record the membership, for a start that cannot read it from the log. An invalid membership, or one without this
     /// node, is ignored.
     ///
-    /// This node's own address stays as it is. Each founder got its own list of addresses at `init`, and only one list
-    /// became the first membership. So another address for this node in `members` does not show that the node has
-    /// moved. [`DataDirectory::record_move`] records a real move.
+    /// This node's own address stays as it is; only [`DataDirectory::record_move`] changes it. Another address for this
+    /// node in `members` need not mean that the node has moved: each founder got its own list of addresses at `init`,
+    /// the lists may differ, and only one of them became the first membership.
     pub fn record_members(&mut self, mut members: BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
         let Some(own_address) = self.address().cloned() else { return Ok(()) };
         if !members.contains_key(&self.node) {
@@ -415,8 +416,9 @@ impl DataDirectory {
     /// The command may be repeated, for example after an interruption. If the node has not run since the earlier
     /// attempt, the node keeps the cluster id that the earlier attempt has made.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
-        // An earlier attempt has made a cluster id that contains `recovered`, the index at which the old log ended. It
-        // may then have appended one entry. A log that goes beyond `recovered + 1` shows that the node has run since.
+        // If there was an earlier attempt, the cluster id contains `recovered`, the index at which the old log ended.
+        // That attempt may then have appended one entry. So a log that goes beyond `recovered + 1` shows that the node
+        // has run since.
         let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
         // An earlier attempt has left this node as the only member. With more members, the cluster has been in use.
         let is_repeated = has_just_recovered && self.members.len() == 1;

@@ -1,5 +1,6 @@
-//! Keeps the node's [ledger](crate::net::keys::Ledger) of certificates equal to those of the other members, and on
-//! disk.
+//! Lets every node learn which certificates are revoked. Each node keeps that knowledge in its own
+//! [ledger](crate::net::keys::Ledger). The task in this file adds the records of the other members to that ledger, and
+//! saves it on disk.
 //!
 //! A revocation must reach every node, also without a majority, so the ledger is not part of the replicated state.
 //! Instead, each node asks all other members once a second for the records that it lacks. For example, a certificate is
