@@ -1,9 +1,9 @@
 //! Follows symbolic links, for the subcommands that read.
 //!
-//! The nodes follow no links, so that no link can lead out of the directory of a scoped certificate. So the client
-//! reads each link itself. For example, if `/current` is a link to `releases/7`, then `/current/a` becomes
-//! `/releases/7/a`. A link with an absolute target leads out of the tree, because its target is a path on a machine
-//! that mounts the tree.
+//! The nodes follow no links, because a link could lead out of the directory to which a client's certificate is
+//! restricted. So the client reads each link itself. For example, if `/current` is a link to `releases/7`, then
+//! `/current/a` becomes `/releases/7/a`. A link with an absolute target leads out of the tree, because its target is a
+//! path on a machine that mounts the tree.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};

@@ -1,8 +1,8 @@
 //! Reads several files as of one entry of the log.
 //!
 //! Two ordinary reads could see one file from before a transaction, and the other from after it. So the client asks a
-//! node to keep a view of its state, and reads all files from that view. Only that node has the view. If the node
-//! fails, the client begins again with a new view.
+//! node to keep a *view*, a copy of its state that no longer changes, and reads all files from that view. Only that
+//! node has the view. If the node fails, the client begins again with a new view.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
