@@ -1,4 +1,4 @@
-//! Mount options that some machines have, and others lack.
+//! Finds the machines that lack a mount option which other machines have, for a notice in `keelfs status`.
 //!
 //! A container that moves between machines relies on the options that `keelfs setup --containers` sets. So only those
 //! options are compared. The others, such as `notify` and `pages`, serve the programs of one machine.

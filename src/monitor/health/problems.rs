@@ -1,4 +1,4 @@
-//! The list of all that needs attention, and the one-line summary of `keelfs status`. `docs/monitoring.md` names each
+//! Lists the problems of a cluster, and makes the one-line summary of `keelfs status`. `docs/monitoring.md` names each
 //! problem, and its alert for Prometheus.
 //!
 //! The functions here take the report of each node, and the *roster*, which lists the members and says which of them
@@ -83,8 +83,9 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// How many more nodes may fail. `None`: no leader responds, or `roster` is not the leader's.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
-    // Only the leader's roster says which nodes respond, and so has a `failure_tolerance`. That number is not used,
-    // because it counts a voter that responds but is full or behind. `Readiness` leaves such a voter out.
+    // `failure_tolerance` serves only to recognize the leader's roster, the only roster that says which nodes respond.
+    // Its value would be too high, because it counts a voter that responds but is full or behind. `Readiness` leaves
+    // such a voter out.
     let is_leaders_roster = roster.failure_tolerance().is_some();
     if leader(reports).is_none() || !is_leaders_roster {
         return None;
@@ -126,8 +127,8 @@ fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<String> {
     })
 }
 
-/// How much disk space the files take on the leader, in words. A witness frees the contents of files, so it has no such
-/// figure even if it leads.
+/// How much disk space the files take on the leader, in words. `None` also if the leader is a *witness*, a node that
+/// votes but does not keep the contents of files.
 fn stored(reports: &[NodeReport]) -> Option<String> {
     let node = reports.iter().find(|report| Some(report.id) == leader(reports) && report.witness.is_none())?;
     let extents = match node.extents? {
@@ -177,8 +178,9 @@ pub fn leaderless() -> Problem {
 
 /// The advice to delete files, if fewer than a majority of the voters have space.
 ///
-/// That advice must help at least one full voter. It helps neither a witness, where deleted files free nothing,
-/// nor a node that reports a full disk because it cannot use its data directory. These two have warnings of their own.
+/// The advice is given only if it helps at least one full voter. It helps neither a witness, where deleted files free
+/// nothing, nor a node that reports a full disk because it cannot use its data directory. These two have warnings of
+/// their own.
 fn of_full_disks(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
     let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none() && !report.has_storage_fault());

@@ -1,4 +1,4 @@
-//! Which voters the majority can rely on. Every count of spare nodes, and every command that stops a node, asks here.
+//! Which voters the majority can rely on. This decides how many nodes may fail, and whether a command may stop a node.
 //!
 //! A voter is *ready* if it responds, can store the next change, could start again, and is not about to stop. A node
 //! that is full or far behind still votes, but a majority that depends on it commits no data.
