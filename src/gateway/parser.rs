@@ -1,4 +1,5 @@
-//! Parses the requests of the cs733 protocol from bytes that arrive in pieces of any size.
+//! Parses the requests of *cs733*, a text protocol for reading and writing whole files over TCP. The bytes may arrive
+//! in pieces of any size.
 //!
 //! ```text
 //! read NAME

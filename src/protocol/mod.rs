@@ -11,7 +11,7 @@
 //!   fixed, and new requests and responses are added at the end.
 //! * A deadline travels as the milliseconds that are left (`wait_ms`), because the clocks of machines differ.
 //!
-//! Each layer uses only itself and the layers above it.
+//! The modules form layers. A module uses only its own layer and those with lower numbers.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|

@@ -1,15 +1,17 @@
 //! The Raft snapshots of a log: writing, receiving, opening and verifying them.
 //!
 //! In this file, "snapshot" always means a Raft snapshot. It holds the state at one log index, so that the entries up
-//! to there can be *purged*: removed from the Raft log. It holds no bodies: those stay in the segments. For example, a
-//! node writes a snapshot at entry 1000, and then purges its log up to 1000. Its next start loads the snapshot, and
-//! replays the entries from 1001 on. So a valid snapshot must always cover the *purge point*, the last purged entry.
+//! to there can be *purged*: removed from the Raft log. It does not hold the data of files, which stays in the log's
+//! segment files. For example, a node writes a snapshot at entry 1000, and then purges its log up to 1000. Its next
+//! start loads the snapshot, and replays the entries from 1001 on. So a valid snapshot must always cover the *purge
+//! point*, the last purged entry.
 //!
-//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). Publishing
-//! also removes the older snapshots, one of which another thread may have listed and be about to open. So both
-//! publishing and opening hold the *snapshot lock*. A node that writes a snapshot of its own state holds that lock for
-//! the whole write, which takes long. Raft needs the id of the newest snapshot while it applies entries, and must not
-//! wait then. So that id is cached under a separate lock.
+//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]).
+//!
+//! There are two locks. Publishing and opening hold the *snapshot lock*, because publishing removes the older
+//! snapshots, and another thread may be about to open one of them. A node that writes a snapshot of its own state holds
+//! that lock for the whole write, which takes long. So the id of the newest snapshot is cached under a second lock:
+//! Raft needs that id while it applies entries, and must not wait then.
 
 pub mod file;
 

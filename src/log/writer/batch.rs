@@ -3,10 +3,11 @@
 //! The writer *stages* their records (encodes them in memory), *flushes* them to the file, and syncs the file. Then it
 //! *completes* the jobs: it notes where the records are, and calls the callbacks that report success.
 //!
-//! After a crash, recovery must tell a damaged durable record from an interrupted write. So each record says how far
-//! the file was synced before it, and thereby *proves* that sync. For example, a batch ends at offset 8192, so `synced`
-//! becomes 8192. When the next batch is flushed, `proven` becomes 8192 too. If no batch follows, the writer writes a
-//! *mark* as the proof: a small record that also names the last committed entry. Nobody waits for such a mark.
+//! After a crash, recovery must tell a damaged durable record from an interrupted write. Damage in a part of the file
+//! that is known to have been synced cannot be an interrupted write. So each record says how far the file was synced
+//! before it, and thereby *proves* that sync. For example, a batch ends at offset 8192, so `synced` becomes 8192. When
+//! the next batch is flushed, `proven` becomes 8192 too. If no batch follows, the writer writes a *mark* as the proof:
+//! a small record that also names the last committed entry. Nobody waits for such a mark.
 
 use keelfs_base::bugs::{self, Bug};
 

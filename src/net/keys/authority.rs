@@ -58,8 +58,9 @@ impl Authority {
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// A ledger with the revocations in `revoked.pem`. A damaged file is an error: if it counted as empty, the next
-    /// revocation would replace it with a list that lacks the earlier revocations.
+    /// A *ledger*, the record of what is known about certificates, with only the revocations in `revoked.pem`. A
+    /// damaged file is an error: if it counted as empty, the next revocation would replace it with a list that lacks
+    /// the earlier revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
@@ -169,8 +170,8 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
 
 /// Like [`revoke`], for the certificates with these serial numbers.
 ///
-/// Another machine may have a copy of the CA's directory, and may have signed revocations that the `revoked.pem` here
-/// lacks. So the new list also gets the revocations in `ledger`, through which the caller may have learned of them.
+/// The new list also gets the revocations in the caller's `ledger`. The `revoked.pem` here may lack some of them,
+/// because another machine may have signed them with a copy of the CA's directory.
 pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], ledger: &Ledger) -> Result<(PathBuf, usize)> {
     // Without the lock, two revocations could read the same list, and the later one would undo the other.
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;

@@ -3,10 +3,13 @@
 //! Another client may replace the range between these two steps, and the log may then free the old bytes. The read is
 //! then repeated with a newer state.
 //!
-//! The first state comes from [`Reader::with_state`], which needs two facts about the read. Its *blockers* are the
-//! delegations that must end first, because a mount with write-behind may have unsent changes of the file. Its
-//! *dependencies* are the objects whose change would outdate the bytes. A client may cache the bytes only if the
-//! response has the dependencies.
+//! The first state comes from [`Reader::with_state`], which needs two facts about the read:
+//!
+//! * Its *blockers*. A mount with write-behind may have unsent changes of the file, under a delegation. The read must
+//!   wait until such delegations have ended.
+//!
+//! * Its *dependencies*, the objects whose change would outdate the bytes. A client may cache the bytes only if the
+//!   response lists them.
 
 use super::queries::answer;
 use super::reader::{ReadOptions, Reader};

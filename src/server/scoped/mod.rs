@@ -7,10 +7,11 @@
 //!
 //! Decisions:
 //!
-//! * A request is checked against a linearizable state, then it is executed. A file that somebody moves out of the
-//!   directory in between may still be changed.
-//! * Scoped clients get no leases. A client with a lease hears of every change in the whole tree, and each change waits
-//!   for that client. Cost: a mount with a scoped certificate asks a node for each read.
+//! * The check of a request uses a linearizable state, but the check and the execution are two steps. So a file that
+//!   somebody moves out of the directory in between may still be changed.
+//! * Scoped clients get no leases, and so cannot cache answers. With a lease, a client would hear of every change in
+//!   the whole tree, and each change would wait for that client. Cost: a mount with a scoped certificate asks a node
+//!   for each read.
 //! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check
 //!   runs in `compute`, which moves the node's other tasks to another thread meanwhile.
 //!
@@ -40,7 +41,8 @@ use std::sync::Arc;
 
 impl ScopedServer {
     /// Answer one message, within the time that it allows. `key` identifies the client's certificate, and `limit` is
-    /// the scope of that certificate.
+    /// the scope of that certificate. The future is boxed and the function is never inlined, so that other crates do
+    /// not compile the future again.
     #[inline(never)]
     pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
         let scoped = self.clone();
@@ -74,8 +76,9 @@ impl ScopedClient<'_> {
             // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
                 let tried = self.submit(request, body, client_time, deadline(wait_ms)).await;
-                // As for any client: the node makes no further try after an unknown outcome, so a result is never
-                // `uncertain`. The body tells the client the cluster time, for its next commands.
+                // A result would be `uncertain` if an earlier try might have executed the command. That cannot happen
+                // here, because the node makes no further try after an unknown outcome. The body tells the client the
+                // cluster time, for its next commands.
                 let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
                 return Ok((respond::<Submit>(executed), server.time_as_body()));
             }
@@ -111,9 +114,9 @@ impl ScopedClient<'_> {
                 return Ok(self.pass_on(AwaitLocks { session: NO_SESSION, ..wait }.into(), body).await);
             }
 
-            // These requests are harmless, except for the cases above. `GetOrphans` does reveal the numbers of orphans
-            // outside the directory. That is necessary, because an orphan is freed only when all sessions have reported
-            // that they do not use it.
+            // These requests are harmless, except for the cases above. `GetOrphans` does reveal the inode numbers of
+            // *orphans* (deleted files that may still be open) outside the directory. That is necessary, because an
+            // orphan is freed only when all sessions have reported that they do not use it.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
             // An idle mount asks whether it may renew its session less often.

@@ -14,8 +14,8 @@ use crate::fs::*;
 use crate::proxy::ask;
 use crate::text::printable;
 
-/// Fail if the directory above the target is known to be missing. This only gives a better message: if the lookup
-/// itself fails, that is left to the caller's lookup of the target.
+/// Fail if the directory above the target is known to be missing. This check only gives a better message. So it ignores
+/// a failure of its own lookup, and leaves the error to the caller, which looks up the target.
 pub(super) async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
     let Some((above, _)) = to.split() else { return Ok(()) };
     if let Ok(None) = live.find(&above).await {
@@ -98,7 +98,8 @@ async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, 
     Err(Error::new(ErrorKind::WrongKind, why))
 }
 
-/// Refuse to put an old database beside a journal of this `age`, or an old journal beside its database.
+/// Refuse to put an old database beside a live journal, or an old journal beside its live database. `age` says which
+/// live journals count: all that were ever written, or only those written after the snapshot.
 pub(super) async fn check_journals(
     live: &Client,
     source: Attributes,

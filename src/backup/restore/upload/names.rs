@@ -83,7 +83,8 @@ impl Upload {
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
-                // All directories in the rest are missing too, and one member must not create any number of them.
+                // This directory is missing, and so are all in `rest`. Limit how many directories a single path in the
+                // archive can create.
                 _ if rest.len() > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
@@ -118,8 +119,9 @@ impl Upload {
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
-            // The headroom does not get back what the replaced child has used. From now on it would be too small, and
-            // could refuse a tree that fits. So leave the check to the command that makes the tree visible.
+            // Stop checking the limits early (see `use_headroom`). What the replaced child has used is not given back,
+            // so the check could refuse a tree that fits. The command that makes the tree visible still checks the
+            // limits.
             self.headroom = None;
         }
         self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
