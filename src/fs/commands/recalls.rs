@@ -1,17 +1,20 @@
-//! Recalls: how a command gets at an inode that a client has borrowed.
+//! Recalls: the cluster takes back inodes that it has lent to a mount, because a command needs them.
 //!
-//! For example, mount A has borrowed a file for write-behind, and mount B sends a `Write` to that file. The state
-//! machine refuses the write as `Delegated`, and marks A's delegation as *recalled*. A, the *holder*, sends the rest of
-//! its queued changes, and returns the delegation. B's request waits in its node meanwhile, and is executed when it
-//! arrives again.
+//! With write-behind, a mount *borrows* inodes, and queues its changes of them in memory. Its right to do so is a
+//! *delegation*, and the mount is the *holder*. For example, mount A has borrowed a file, and mount B sends a `Write`
+//! to that file:
 //!
-//! A [`Blocked`] describes one recall: the delegation, whose id is a log index, and the [`Cause`]. Usually a client
-//! waits for the recall. Then the delegation is *awaited*, and a holder that stays silent loses it. If the cause is the
-//! stop of a node or an expiry, no client waits, and a silent holder keeps its delegation.
+//! 1. The state machine refuses the write as `Delegated`, and marks A's delegation as *recalled*.
+//! 2. A sends the rest of its queued changes, and returns the delegation.
+//! 3. B's node waits until the delegation has ended. B then sends the write again, and now it is executed.
 //!
-//! A silent mount without a delegation may be in the way too, by its locks: its session is extended, as a
-//! [courtesy](super::courtesy), while nobody needs them. A courtesy is recalled like a delegation. Its id in a
-//! `Blocked` is the id of the session, which is a log index too.
+//! A [`Blocked`] describes one recall: the id of the delegation, which is a log index, and the [`Cause`]. Usually a
+//! client waits for the recall. Then the delegation is *awaited*, and a holder that stays silent loses it. If the cause
+//! is the stop of a node or an expiry, no client waits, and a silent holder keeps its delegation.
+//!
+//! The same mechanism frees the locks of a silent mount. The cluster extends the session of such a mount as a
+//! [*courtesy*](super::courtesy), as long as nobody needs its locks. When somebody needs them, the courtesy is
+//! recalled. The `Blocked` then has the id of the session, which is a log index too, in place of that of a delegation.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -40,9 +43,9 @@ enum ExpiryPlan {
 }
 
 impl State {
-    /// Whether a client waits for the end of the delegation or the courtesy with this id. So a recall for which no
-    /// client waits gives `Some(false)`. `None` if this state has no such delegation or courtesy: it has ended, or has
-    /// not begun yet.
+    /// Whether a client waits for the end of the delegation or the courtesy with this id. Despite the name, the result
+    /// is `Some(false)` after a recall for which no client waits. `None` if this state has no such delegation or
+    /// courtesy: it has ended, or has not begun yet.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
@@ -55,8 +58,8 @@ impl State {
 
     /// A recall with this cause for each delegation that has borrowed this inode, or something below it.
     pub fn delegations_below(&self, ino: Ino, cause: Cause) -> Vec<Blocked> {
-        // A session has a share in each inode that it has borrowed, and in each directory above these. A borrowed
-        // file without a name has no directory above it, so for the root all delegations count, whatever their shares.
+        // `shares` pairs a session with each inode that it has borrowed, and with each directory above those inodes. A
+        // borrowed file without a name has no directory above it, so for the root every delegation counts.
         let is_below = |session| ino == Ino::ROOT || self.delegations.shares.contains(&(ino, session));
         let below = self.delegations.active.iter().filter(|(session, _)| is_below(**session));
         below.map(|(_, delegation)| Blocked { delegation: delegation.id, cause }).collect()
@@ -143,7 +146,7 @@ impl State {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
         let is_in_folder = || self.inodes.get(ino).is_some_and(Inode::expires_inside);
-        // `Cause::Expiry` was added in the same format as the folders with the word `unchanged`.
+        // Older formats of the state lack `Cause::Expiry`. The constant is named after another feature of that format.
         let format_has_expiry_cause = self.format >= UNCHANGED_FORMAT;
         format_has_expiry_cause && (is_in_folder() || !is_late)
     }

@@ -1,17 +1,18 @@
 //! The steps of a restore, which only root may send.
 //!
 //! Programs must not see half a tree. So the client first builds the tree below a hidden directory, with the steps
-//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible. In that step, `inner` is the hidden
-//! directory (or a single hidden file), which has the name `name` in its parent `directory`:
+//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible. In that step, `inner` is the inode of
+//! the hidden directory (or of a single hidden file), `name` is its name, and `directory` is its parent:
 //!
 //! * `Rename` or `Replace` gives `inner` its final name.
 //! * `Exchange` or `Merge` moves the entries of `inner` up into `directory`.
 //!
-//! Quotas refuse none of the steps that build the tree, for two reasons. The new tree needs its space beside the one
-//! that it replaces. And a saved tree may hold what new writes could not create: more than a quota that was lowered
-//! since, or a file with more names than are allowed while there are quotas. Only the last step checks the quotas, as
-//! if the old tree were deleted already. A quota limits the *total* of its directory: the numbers of names and bytes
-//! below the directory.
+//! A quota limits the *total* of its directory: the numbers of names and bytes below the directory. Only the last step
+//! checks the quotas, as if the old tree were deleted already. The earlier steps do not, for two reasons:
+//!
+//! * The new tree needs its space beside the tree that it replaces.
+//! * A saved tree may hold what new writes could not create, such as more data than a quota that was lowered since. It
+//!   may also have a file with more hard links than are allowed while any quota exists.
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};

@@ -1,4 +1,5 @@
-//! A rewrite defragments a file: it moves data of the file into a new body, and leaves the inode alone.
+//! A rewrite defragments a file: it moves data of the file into one new body, and leaves the inode alone. A *body* is
+//! the data of a log entry, and a file is a list of *extents*, each a part of a body.
 //!
 //! The leader reads the data, and proposes a copy of it. Clients may write in between. For example, the leader reads
 //! bytes 0..100, and a write replaces bytes 40..50 before the rewrite is applied. The rewrite then moves only 0..40 and
@@ -7,10 +8,10 @@
 //! That is safe because bodies never change. Wherever the file still refers to the bytes that the leader has read, it
 //! may refer to their copy instead. All other ranges were changed meanwhile, and stay as they are.
 //!
-//! The state has no bytes of files to compare. So a restore, and a comparison of snapshots, tell that one file is an
-//! unchanged copy of another by their *fingerprints*. A copy shares the extents of its source, and a fingerprint is the
-//! sum of the hashes of a file's extents. A rewrite gives a file other extents, which would make the file look changed.
-//! So each rewritten file has a *correction*: a number that is added to the sum, and keeps the fingerprint as it was.
+//! A rewrite must not change the *fingerprint* of its file. By that hash, a restore or a comparison of snapshots tells
+//! that one file is an unchanged copy of another. The state has no bytes to hash, but a copy shares the extents of its
+//! source, so the fingerprint is the sum of the hashes of a file's extents. A rewrite gives the file other extents. So
+//! each rewritten file has a *correction*: a number that is added to the sum, and keeps the fingerprint as it was.
 
 use crate::state::hash::hash_of;
 use crate::state::records::Extent;

@@ -15,10 +15,10 @@ pub struct Delivery {
     /// The command is a compare-and-swap or a transaction, which a program on a mount requests by setting an extended
     /// attribute. That has two consequences:
     ///
-    /// * A node may refuse the retry of a command that was executed, and whose reply was lost. For example, the file
-    ///   may have been moved out of the scope of the client's certificate meanwhile. A program whose swap is refused
-    ///   repeats its update, and would then make the update twice. So if an earlier attempt may have been executed, the
-    ///   client reports an unknown result instead of such a refusal.
+    /// * If an earlier attempt may have been executed, the client reports an unknown result instead of the refusal
+    ///   `NoSuchInode`. For example, a swap is executed, and its reply is lost. The file is then moved out of the scope
+    ///   of the client's certificate, so the node refuses the retry. If the program got that refusal, it would repeat
+    ///   its update, and so make the update twice.
     /// * The kernel itself raises the inotify events for changes through its own mount. But here it sees only a
     ///   `setxattr`, and does not know which files have changed. So the mount must be told about the events of this
     ///   command, as about those of other clients.

@@ -1,8 +1,11 @@
 //! Records of write-behind changes that may be lost.
 //!
-//! A mount with write-behind, the *holder* of a delegation, borrows inodes, and queues its changes of them in memory.
-//! If its machine loses power, for example, the session ends without returning the delegation. The cluster then records
-//! a [`Loss`], so that operators learn which files may lack changes.
+//! With write-behind, a mount keeps changes in its memory, and sends them later. For that, the cluster gives the mount
+//! a *delegation*: the sole right to change some inodes. The mount is the *holder* of the delegation, and has
+//! *borrowed* these inodes.
+//!
+//! If the holder's machine loses power, for example, its session ends before it has returned the delegation. The
+//! cluster then records a [`Loss`], so that operators learn which files may lack changes.
 
 use super::reply::Refusal;
 use super::types::{Ino, SessionId, Timestamp};
@@ -54,7 +57,8 @@ pub enum Defect {
     /// get the next number of that range.
     #[error("it does not use the next number for a new inode")]
     Number,
-    /// A file's version is the index of an entry, and no two files may have the same version.
+    /// One entry may change the contents of only one file. The index of the entry becomes the version of that file, and
+    /// no two files may have the same version.
     #[error("its entry changes the contents of two files")]
     SecondFile,
     #[error("it has failed: {0}")]

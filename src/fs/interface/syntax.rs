@@ -313,7 +313,7 @@ fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     if checks.len() > TRANSACTION_STEPS_MAX || steps.len() > TRANSACTION_STEPS_MAX {
         return Err(Refusal::Invalid);
     }
-    // `spares` are empty uploads whose log indexes can become the versions of files. An attribute uploads nothing.
+    // The proxy fills in `spares` when it sends the transaction, if the renamed files need them for their new versions.
     Ok(Transaction { checks, steps, spares: Vec::new() })
 }
 

@@ -19,7 +19,7 @@ pub struct Transaction {
     /// the entry that uploaded the piece.
     ///
     /// A file's version must never fall, so a piece with version 51 is of no use to a file with version 52. If the
-    /// steps have too few pieces with versions that are high enough, the client uploads these spare ones.
+    /// pieces of the steps do not supply enough versions that are high enough, the client uploads these spares.
     pub spares: Vec<Ino>,
 }
 

@@ -29,11 +29,12 @@ impl State {
         entries
     }
 
-    /// The path of an empty directory named `.snapshots`. `None` if there is no such directory, or no snapshot.
+    /// The path of an empty directory named `.snapshots`, which hides the snapshots. `None` if there is no such
+    /// directory, or no snapshot.
     ///
-    /// A mount shows the snapshots of each directory under that name, unless the tree stores an entry with the name. A
-    /// call such as `chmod .snapshots` can create an empty stored directory by accident, which then hides the
-    /// snapshots. The user is advised to remove it.
+    /// A mount shows the snapshots of each directory under the name `.snapshots`, unless the tree stores a real entry
+    /// with that name. A call such as `chmod` on `.snapshots` makes the mount create a real, empty directory there,
+    /// which can happen by accident. The path serves to advise the user to remove that directory.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;

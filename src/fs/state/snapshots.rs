@@ -35,11 +35,12 @@ pub struct Counters {
     pub(crate) next_number: u32,
     /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots, for the estimate of their memory.
+    /// How many extents were copied between files while there were snapshots. The estimate of the snapshots' memory
+    /// needs this count, because copying takes memory that a comparison of the trees can miss.
     ///
-    /// Each tree has a map that counts the bytes in use of each body. Copying an extent changes a count, so the live
-    /// tree gets its own copy of that part of the map. If the copied extent is deleted again, the trees are equal, but
-    /// that part still takes memory twice. So a comparison of the trees would miss this memory.
+    /// Each tree has a map that counts the bytes in use of each body, and the trees share the unchanged parts of that
+    /// map. Copying an extent changes a count, so the live tree gets its own copy of that part. If the copied extent is
+    /// deleted again, the trees are equal, but that part still takes memory twice.
     pub(crate) shared_extents: u64,
 }
 
@@ -48,8 +49,8 @@ pub(crate) struct Snapshot<Tree> {
     pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
     /// Caches the *charge*: the estimated memory that this snapshot takes beyond its successor, the next newer
-    /// snapshot. So the cached value is wrong once the successor changes. Clones of the state share the cell, and may
-    /// still have the old successor. So the state in which the successor changes takes a new, empty cell.
+    /// snapshot. When the successor changes, the snapshot gets a new, empty cell. The old cell stays as it is, because
+    /// clones of the state share it, and may still have the old successor.
     pub charge: Arc<OnceLock<u64>>,
 }
 

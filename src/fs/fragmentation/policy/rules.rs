@@ -1,10 +1,14 @@
-//! Which extents of a *window*, a mebibyte of a file, are worth a *rewrite*, which copies them into one new body.
+//! Decides which parts of a fragmented file are worth copying into one piece.
 //!
-//! A rewrite frees the *dead* bytes of the old bodies, which no file uses any more, and *joins* adjacent extents into
-//! one. But it should not copy far more than clients write. For example, a window has one body of 900 KiB, and 100
-//! small appends after it. Only the appends are worth a rewrite.
+//! The data of each write stays in the log as a *body*, and a file is a list of *extents*, each a part of a body. A
+//! *rewrite* copies some extents into one new body. That has two benefits. It frees the *dead* bytes of the old bodies,
+//! which no file uses any more. And it *joins* adjacent extents into one.
 //!
-//! The extents arrive as a list of groups, one for each body. The groups that should rather stay come first, so a
+//! But rewrites should not copy far more than clients write. So each mebibyte of a file, a *window*, is judged
+//! separately. For example, a window has one body of 900 KiB, and 100 small appends after it. Only the appends are
+//! worth a rewrite.
+//!
+//! The caller groups the extents of a window by their bodies, and lists the groups that should rather stay first. So a
 //! rewrite takes a *tail* of the list: the groups from some position to the end. A tail is worth a rewrite if it frees
 //! enough space (the first rule), or joins enough extents (the second rule). See [`policy`](super) for the whole.
 
@@ -28,8 +32,8 @@ pub(super) struct Tally {
     pub(super) extents: i64,
     /// How many extents fewer there would be after a rewrite.
     pub(super) joins: i64,
-    /// The disk space that a rewrite would save: the extents' share of the dead bytes in their bodies. The value is
-    /// negative if a rewrite would store shared bytes once more.
+    /// The disk space that a rewrite would save: the extents' share of the dead bytes in their bodies. The value can be
+    /// negative if a copy of the file or a manual snapshot keeps an old body, so that bytes would be stored twice.
     pub(super) saved: i64,
     /// A snapshot uses one of the bodies.
     pub(super) is_in_snapshot: bool,
