@@ -1,9 +1,12 @@
-//! Who has lost a lock or queued changes, and must therefore change nothing.
+//! Records which programs have lost a lock or unsent changes, and must therefore change nothing more.
 //!
-//! Locks and the queue of write-behind end with the mount's session, but the programs keep running. For example, a
-//! partition ends the session, and a program on another machine takes the lock. The former holder here does not know
-//! that, and would overwrite the new holder's work once the network is back. So the mount *fences* the former holder:
-//! all its changes fail. A lock is *lost* if it belongs to another session than the *live* one, which is open now.
+//! Locks end with the mount's session, and so do the changes that write-behind has queued in memory. But the programs
+//! keep running. For example, a partition ends the session, and a program on another machine takes the lock. The former
+//! holder here does not know that, and would overwrite the new holder's work once the network is back. So the mount
+//! *fences* the former holder: all its changes fail.
+//!
+//! After a session has ended, the mount opens a new one. The session that is open now is the *live* one, and a lock of
+//! any other session is *lost*.
 //!
 //! This module keeps the records. [`operations::fencing`](crate::operations::fencing) applies them to requests.
 //!

@@ -5,9 +5,10 @@
 //! in the kernel: it finds the page, and then checks the size. If the page is dropped and the size rises between these
 //! steps, the thread still uses the old page, and returns 100 zeros that the file never had.
 //!
-//! The mount has no lock that keeps such a thread out, and gets no request from it between the two steps. But there the
-//! thread neither sleeps nor returns to user mode. So after dropping the pages, the mount waits until each possible
-//! reader has done one of these two things. Only then does the mount raise the size, and reply with the new attributes.
+//! The mount has no lock that keeps such a thread out, and gets no request from it between the two steps. But a thread
+//! that has slept or has returned to user mode is certainly past both steps. So after dropping the pages, the mount
+//! waits until each possible reader has done one of these two things. Only then does the mount raise the size, and
+//! reply with the new attributes.
 //!
 //! The mount learns of the possible readers from their earlier requests: a thread usually asks for the file's
 //! attributes before it reads. But while the kernel may cache the attributes, any thread can read without a request.

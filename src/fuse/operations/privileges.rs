@@ -1,8 +1,8 @@
 //! When a file loses its *privileges*: the setuid bit, the setgid bit and its capabilities.
 //!
 //! The state machine drops the privileges with each change of the owner or the content. Only a write by root keeps the
-//! two bits. If this mount is the upper layer of an overlayfs, that rule is wrong in two cases, and FUSE has no flag
-//! for either (docs/kernel.md has the sources):
+//! two bits. If this mount is the upper layer of an overlayfs, that rule is wrong in two cases. FUSE marks neither
+//! case, so the mount must recognize them itself (docs/kernel.md has the sources):
 //!
 //! * A *copy-up*, with which overlayfs copies a file to its upper layer, must lose nothing. It creates a file without a
 //!   name, and sets the capabilities, the size, the mode and the owner, in this order. So the state machine would drop
@@ -47,8 +47,9 @@ impl Call {
         self
     }
 
-    /// As [`Call::into_writer`], where the kernel's decision is missing, or is about the root who has mounted an
-    /// overlay. For root, this reads the thread's own capabilities instead.
+    /// As [`Call::into_writer`], but for root this reads the thread's own capabilities from `/proc`. Use it where the
+    /// kernel sends no decision, or where the request may have come through an overlay: the kernel's decision is then
+    /// about the root who has mounted the overlay, and not about the thread.
     pub fn into_checked_writer(self) -> Call {
         let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid, self.credentials);
         self.into_writer(keeps_setuid)
@@ -100,8 +101,8 @@ impl Call {
         Ok(changed)
     }
 
-    /// Whether a setter may be recorded for this inode. A setter's `chown` keeps the privileges, and must not keep any
-    /// that another mount has set in between.
+    /// Whether a setter may be recorded for this inode. The setter's next `chown` keeps the privileges, including any
+    /// that another mount has set in between. So a setter is recorded only where that cannot happen, or is harmless.
     fn may_have_setter(&self, ino: Ino, kind: FileKind) -> bool {
         match kind {
             // No other mount can reach an inode without a name.
@@ -129,8 +130,8 @@ impl Call {
         }
     }
 
-    /// Make sure that a root who may not keep the setuid and setgid bits loses them. Returns the call with the
-    /// credentials for the `changes`.
+    /// Make sure that the file loses its setuid and setgid bits if the caller appears as root, but may not keep them.
+    /// Returns the call with the credentials for the `changes`.
     ///
     /// Before a write that must drop privileges, FUSE sends a request without any changes. Through an overlay, that
     /// request and a truncation come with the credentials of root, whoever the caller is. So for these two, the

@@ -3,9 +3,11 @@
 //! With write-behind, a change returns while it is still in the mount's queue. The programs with queued changes are the
 //! *writers*. If the queue never reaches the cluster, that is a *loss*, and its writers [must get errors](super).
 //!
-//! A [*program*](crate::callers::program) is a whole login, service or container. It is identified by the *SIDs* of its
-//! processes, the ids that setsid(2) assigns. The mount finds the program of a *caller*, the thread that has made a
-//! request, in `/proc`. That is slow, so the mount remembers the result.
+//! The errors go to a whole [*program*](crate::callers::program): a login, a service or a container. A program is
+//! identified by the *SIDs* of its processes, the ids that setsid(2) assigns.
+//!
+//! The mount knows only the thread that has made a request, the *caller*, and looks its program up in `/proc`. That is
+//! slow, so the mount remembers the result.
 
 use crate::callers::program::Program;
 use crate::fencing::loss_record::LossRecord;
@@ -19,7 +21,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The callers for which a program is remembered.
+/// The key of a remembered program. The program applies to all callers with this SID, or to only one of them.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum CallerKey {
     AllThreads { sid: u32 },

@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Handles {
-    /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
-    /// lost its names, and this session has already reported that it does not use it.
+    /// Count an open. Dropping the guard takes the count back, unless the guard has become a handle.
+    ///
+    /// `None`: the cluster may already have deleted the inode, because the inode has lost its names, and this mount has
+    /// reported that it does not use the inode.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
         match self.change(ino, |refs| refs.opens += 1) {
             Change::Applied => Some(OpenGuard { handles: Some(self.clone()), ino }),

@@ -37,14 +37,15 @@ impl Call {
         };
 
         self.wait_for_replies_with_larger_size(ino).await;
-        // A refresh updates the copy, so the kernel would discard the replies that other threads have yet to process.
-        // Wait for the *protected* ones, which bring a value that only a reply can bring, such as a new mode. Then take
-        // the lock for updates of the copy. There is no lock, and no copy, if the kernel does not know the inode.
+        // Some values, such as a new mode, reach the copy only by a reply. A refresh would make the kernel discard such
+        // a *protected* reply if its thread has not processed it yet. So wait for the protected replies, and then take
+        // the lock for updates of the copy. There is no lock if the kernel does not know the inode.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
         self.wait_for_updates_by_others(ino).await;
 
-        // Read the attributes only now, because this mount may have changed the file during the waits. The refresher's
-        // request begins after such a change, so the kernel would accept its reply even with older attributes.
+        // The refresher's `statx` is answered with these attributes. Read them only now, because this mount may have
+        // changed the file during the waits. The `statx` begins after such a change, so the kernel would not discard
+        // the reply, even if the reply had the attributes from before the change.
         let found = self.attributes(ino).await?;
         if let Some(pages) = self.inodes().note_attributes_then(&found, begin_refresh_if_needed) {
             let caller = self.caller();
@@ -60,8 +61,8 @@ impl Call {
         tokio::task::spawn_blocking(move || mounted.kernel.refresher()?.find(tid, ino)).await.ok()?
     }
 
-    /// The kernel never discards the reply to a change of attributes, such as `chmod`. If another thread has yet to
-    /// process one with the larger size, that size would come back after the refresh.
+    /// The kernel never discards the reply to a change of attributes, such as `chmod`. So wait while another thread has
+    /// yet to process such a reply with the old, larger size. Otherwise that size would come back after the refresh.
     async fn wait_for_replies_with_larger_size(&self, ino: Ino) {
         while self.inodes().with(ino, |inode| inode.would_lose_shrinking(self.caller())) == Some(true) {
             sleep(POLL_PAUSE).await;

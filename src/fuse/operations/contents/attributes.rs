@@ -92,9 +92,10 @@ impl Call {
         match size {
             None => {
                 self.inodes().with(ino, |inode| inode.note_own_setattr(&attributes, &changes));
-                // The kernel never discards the reply to a change of attributes, so a late one could bring an old size
-                // back. So reply with the newest attributes, and make replies with a larger size wait for
-                // `PROCESS_TIME`, in which the caller is expected to process this reply.
+                // The kernel never discards the reply to a change of attributes. If the caller processed this reply
+                // late, an old size could therefore replace a newer one. Two measures prevent that. This reply has the
+                // newest attributes. And later replies with a larger size wait for `PROCESS_TIME`, in which the caller
+                // is expected to process this reply.
                 let newest = self.before_unconditional_reply(attributes, PROCESS_TIME).await;
                 Ok(newest)
             }

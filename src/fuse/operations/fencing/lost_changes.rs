@@ -7,7 +7,8 @@
 //! * This mount has no write-behind, but replaces a mount that had. That mount has left a
 //!   [file](crate::fencing::queue_marker) that names the programs with lost changes.
 //! * The caller is a thread of the kernel, and so belongs to no program.
-//! * The changes had reached the cluster, but were deleted together with an open file that had no name.
+//! * The changes had reached the cluster, but went to an open file without a name. The cluster has deleted that file at
+//!   the end of the session.
 
 use super::failure::FENCED;
 use crate::files::alias::is_alias;

@@ -30,7 +30,8 @@ impl Mounted {
         let mounted = self.clone();
         self.runtime.spawn(async move {
             for owner in owners {
-                // On a database's index file, the mount keeps the locks itself (`super::claims`). End those first.
+                // On the index file of SQLite or LMDB, the locks of programs are kept in this mount, and not in the
+                // cluster (`super::claims`). End those locks first.
                 mounted.locks.release_claimed(ino, owner);
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);

@@ -74,10 +74,10 @@ impl Call {
         let entry = self.entry(found).await?;
         let may_cache_name = self.try_grant_name(at, &found).await;
 
-        // The cache time of a name begins only when the caller runs again and processes this reply, so the mount must
-        // learn that moment. If the caller's process has several threads, `/proc` may not show it, and the only sure
-        // sign is the caller's next request. The caller needs the attributes to continue its path, so the mount forces
-        // that request by not letting the kernel cache them.
+        // The mount must learn when the caller processes this reply, because the kernel's cache time for the name
+        // begins only then. `/proc` usually shows that moment, but may not if the caller's process has several threads.
+        // The only sure sign is then the caller's next request. So the mount forces a request, by not letting the
+        // kernel cache the attributes, which the caller needs to continue its path.
         let must_force_request = may_cache_name && self.has_several_threads();
         let cacheable_query = if must_force_request { None } else { Some(query) };
         Ok(Entry { query: cacheable_query, may_cache_name, ..entry })
@@ -89,7 +89,8 @@ impl Call {
             return answer;
         }
         let answer = self.query(query.clone()).await?;
-        // If the answer is not cached now, the mount has no lease, and would not keep the listing either.
+        // The mount caches answers only while it has a lease. If this answer is not cached now, the listing would not
+        // be cached either.
         if self.cached(query).is_some() {
             self.prefetch(parent).await;
         }

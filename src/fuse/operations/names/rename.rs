@@ -2,7 +2,9 @@
 //!
 //! In a sticky directory, that right depends on the inode at the name, and another mount may replace the inode after
 //! the check. So the command contains the inodes that the mount has seen, and the cluster refuses it as `Raced` if the
-//! names have others by then. That makes it [safe](super) for the first try to use the *nearest* state, that of the
+//! names lead to other inodes by then.
+//!
+//! Because of that check, the first try can [safely](super) find the inodes in the *nearest* state: that of the
 //! connected node, which may be stale. After `Raced`, the rename begins again with linearizable lookups.
 
 use crate::abi::errno::{CallKind, of_failure};

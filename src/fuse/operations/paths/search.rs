@@ -25,9 +25,10 @@ impl Call {
         let kernel_has_permissions = self.inodes().note_attributes_then(parent, |inode| inode.has_known_permissions());
         let has_lease = self.proxy().has_lease();
 
-        // If the directory has new permissions, the kernel may permit a search by the old ones: it discards this reply
-        // if anything else updates its attributes first. The mount makes up for that by repeating the permission check
-        // at each lookup. But a cached name causes no lookup, so all names must expire first.
+        // If the directory has new permissions, all its cached names must expire first. The kernel may still permit a
+        // search by the old permissions, because it discards this reply if anything else updates the attributes first.
+        // So the mount repeats the permission check at each lookup. But a cached name causes no lookup, and would
+        // escape that check.
         if !kernel_has_permissions {
             let all = names.grants().in_directory(parent.ino);
             // The waits are boxed to keep the future of each request small, because most requests do not wait.

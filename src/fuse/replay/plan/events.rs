@@ -1,9 +1,12 @@
-//! Chooses the system calls with which the mount makes inotify report an *event*, a change by another mount.
+//! Chooses the system calls that make inotify report an *event*: a change by another mount.
 //!
-//! The kernel notifies watchers only of local system calls. So a helper process repeats the change, by a
-//! [*plan*](super) of such calls, while the mount *shows* that process the names as they were before the change. If a
-//! name is shown differently than it is now, the kernel drops the *present* inode, which has the name now, from its
-//! cache. Where that would harm programs, the plan only sets times, which tells the watchers to *look again*.
+//! The kernel notifies watchers only of local system calls. So a helper process repeats the change by a [*plan*](super)
+//! of such calls. For example, another mount has removed `a`. The helper calls `unlink("a")`, and this mount answers as
+//! if the old `a` still existed.
+//!
+//! But `a` may have been created again since. The inode that has the name now is the *present* inode. Repeating the
+//! change makes the kernel drop that inode from its cache, which can harm programs that use it. In that case the plan
+//! does not repeat the change, and only sets times. The resulting inotify event tells the watchers to *look again*.
 //!
 //! A *rescan* tells all watchers in a subtree to look again, for example after events were missed.
 
@@ -69,7 +72,8 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    /// The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
+    /// Whether a program may be watching one of the event's inodes. The kernel never forgets a watched inode, so nobody
+    /// watches an inode that the kernel does not know.
     fn may_be_watched(&self, event: &Event) -> bool {
         let directories = event.sites().map(|site| self.directory(site));
         directories.chain([event.ino]).chain(event.deleted).any(|ino| self.is_known(ino))
