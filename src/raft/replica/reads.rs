@@ -28,7 +28,8 @@ impl Replica {
     /// that index is applied, and may then read.
     pub async fn read_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
-        // While this leader is trusted, no other leader can exist, so it need not ask a majority.
+        // `leases` has an index while this leader's clock shows that no other node can have been elected. The leader
+        // then need not ask a majority.
         match self.parts.leases.read_index() {
             Some(index) => Ok(index),
             None => self.confirmed_index().await,
@@ -97,6 +98,9 @@ impl Replica {
     }
 
     /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
+    ///
+    /// The future is boxed, and the function is never inlined, so that the future is not compiled again in each crate
+    /// that awaits it.
     #[inline(never)]
     pub fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> BoxFuture<'_, Result<Bytes, StorageError>> {
         Box::pin(async move {

@@ -9,9 +9,9 @@
 //! 3. The leader concludes that the follower has lost its log.
 //!
 //! openraft's `Raft::stream_append` takes a stream of requests, and keeps their order. But it lets only 64 requests of
-//! one stream wait for the disk. That is too few: changes wait until the followers with a lease have heard their
-//! entries, so a follower must keep taking requests while a slow disk syncs (see `REQUESTS_MAX` in `pipeline.rs`). So
-//! each request gets a stream of its own, and these streams form a chain:
+//! one stream wait for the disk, and a follower with a slow disk must take many more. Otherwise it would delay all
+//! changes, because a change waits until each follower with a read lease has received its entry (see `REQUESTS_MAX` in
+//! `pipeline.rs`). So each request gets a stream of its own, and these streams form a chain:
 //!
 //! 1. A stream waits until the stream of the previous request has ended, and then yields its request.
 //! 2. openraft puts the request into its own queue, and only then polls the stream again.

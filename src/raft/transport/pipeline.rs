@@ -22,10 +22,10 @@ use tokio::time::timeout;
 
 /// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
 ///
-/// The limit is so high because of slow disks. No change is visible before each follower with a lease has reported that
-/// it has *heard* the entry. The follower can send that report soon after it has received the entry, in a message of
-/// its own. But it responds to the request only after its disk has synced. With a low limit, a slow disk would keep
-/// further entries from being sent, and so from being heard, and would delay all changes.
+/// The limit is high so that a follower's slow disk does not delay all changes. A follower with a lease answers reads
+/// by itself, so no change is visible before that follower has reported that it has *heard* the entry. It sends that
+/// report soon after it has received the entry, but responds to the request only after its disk has synced. With a low
+/// limit, the missing responses would keep further entries from being sent, and so from being heard.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;

@@ -1,7 +1,8 @@
-//! Finds the bodies to which a state refers, and which the log lacks.
+//! Finds the data of files that this node lacks.
 //!
-//! A state contains no data of files, but refers to bodies by the indexes of their entries. So a node that gets a state
-//! from a peer, as in a Raft snapshot, must find out which bodies it has to [fetch](super).
+//! The data of a write stays in the log, as the *body* of the write's entry. A state contains no such data, but refers
+//! to bodies by the indexes of their entries. So a node that gets a state from a peer, as in a Raft snapshot, must find
+//! out which bodies it has to [fetch](super).
 //!
 //! A body at the right index may still be the wrong one. For example, a former leader has appended its own entry 42,
 //! which was never committed, while the peer's state refers to the committed entry 42. So the caller names the indexes

@@ -1,7 +1,9 @@
-//! The leader asks the data nodes what they *cover*: the entries up to their newest Raft snapshot.
+//! The leader finds out which data the witnesses may free, by asking the data nodes what they store.
 //!
-//! A [witness](super) frees all bodies up to a log index, the *horizon*. The leader may raise the horizon only as far
-//! as enough data nodes cover the entries, so that each body that is still in use stays on a majority of the disks.
+//! A [witness](super) is a node that votes, but frees all *bodies*, the data of writes, up to a log index: the
+//! *horizon*. A data node keeps the bodies, and *covers* the entries up to its newest Raft snapshot. The leader may
+//! raise the horizon only as far as enough data nodes cover the entries, so that each body that is still in use stays
+//! on a majority of the disks.
 //!
 //! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. Otherwise:
 //!
@@ -28,9 +30,9 @@ use std::time::Duration;
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Ask the responding data nodes for the indexes of their snapshots. The state records how far each data node is
-    /// known to cover, and only the indexes above that record are returned. `wanted` is the index that the leader wants
-    /// covered: a node whose snapshot ends earlier begins a new one.
+    /// Ask the responding data nodes for the indexes of their snapshots. Returns only the indexes that are higher than
+    /// what the state already records for their nodes. `wanted` is the index that the leader wants covered: a node
+    /// whose snapshot ends earlier begins a new one.
     pub(super) async fn newer_snapshots(&self, view: &MembershipView, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
         let data_nodes = view.responding.difference(&view.witnesses).copied();
         let asked = data_nodes.map(|node| async move {

@@ -1,11 +1,14 @@
-//! Reclaims the space of the bodies to which no file refers, and *compacts* nearly empty segments by moving their
-//! remaining bodies.
+//! Frees the disk space of deleted and overwritten data.
+//!
+//! The data of a write is the *body* of its log entry. This file reclaims the bodies to which no file refers. It also
+//! *compacts* nearly empty segments, the files of the log, by moving their remaining bodies.
 //!
 //! For example, a file is deleted. The bodies with its data can be freed once Raft has also purged their entries, which
 //! until then are part of the Raft log. But a running backup reads an older state, its [view](crate::base::views), in
 //! which the file may still exist. The bodies of a view are kept, unless the disk is full: then the backup is ended.
 //!
-//! A witness also reclaims all bodies up to its *horizon*, the index up to which enough data nodes have them.
+//! A *witness*, a node that votes but need not store the contents of files, also reclaims all bodies up to its
+//! *horizon*: the index up to which enough other nodes have them.
 
 use super::task::{Housekeeping, LastReclaim, LastRounds, PAUSE_TIME, WorkLeft};
 use crate::base::blocking::{blocking, io_error};
@@ -27,7 +30,7 @@ enum Reason {
     /// This node is a witness, and its horizon has risen.
     NewHorizon,
     UnfinishedCompaction,
-    /// Writes have paused, and nothing was reclaimed since.
+    /// Writes have paused, and no reclaiming has run during this pause.
     NewPause,
     Routine,
 }
