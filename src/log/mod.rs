@@ -1,8 +1,9 @@
 //! The Raft log of a node on disk, which is also the node's data store.
 //!
 //! The log is a sequence of *records* in large files, the *segments*. Most records are Raft entries; others store
-//! votes, and the removal of entries. Entries, votes, bodies and Raft snapshots are opaque bytes here: this module
-//! knows neither commands nor openraft. For example, a program writes 12 KiB, and Raft makes that write entry 41:
+//! votes, and the removal of entries. An entry may have a *body*: the data that it writes to a file. Entries, votes,
+//! bodies and Raft snapshots are opaque bytes here: this module knows neither commands nor openraft. For example, a
+//! program writes 12 KiB, and Raft makes that write entry 41:
 //!
 //! 1. [`Log::append`] queues the entry. The writer thread appends a record to the newest segment, syncs the file, and
 //!    then calls the caller's callback. Only now may the node acknowledge the entry.

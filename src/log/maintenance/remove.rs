@@ -1,9 +1,9 @@
-//! Removes segments that are no longer needed. The file of such a segment is deleted, or is kept as a *spare*: a
-//! preallocated file for a future segment, which is part of the [reserve](crate::space) for a full disk.
+//! Removes the files of the log, its *segments*, that are no longer needed. Such a file is deleted, or is kept as a
+//! *spare*: a preallocated file for a future segment, which is part of the [reserve](crate::space) for a full disk.
 //!
 //! A segment is *unused* when it holds no entry of the Raft log. An unused segment is still needed while it holds a
-//! *live* body, one to which a file refers. Its records of votes and purges do not matter, because the first record of
-//! the next segment repeats them.
+//! *live* body: the data of an earlier write, to which a file of the tree still refers. The segment's records of votes
+//! and purges do not matter, because the first record of the next segment repeats them.
 //!
 //! Its records of truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If
 //! only segment 8 were removed, a restart would find entry 42 and its body again. So a segment with a truncation is

@@ -1,9 +1,9 @@
 //! The index: the position on the disk of every entry and every body.
 //!
 //! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. When a Raft snapshot covers an entry, the
-//! entry is *purged*: its slot is removed. Files may still use its body, so the body moves to a map of bodies. For
-//! example, the log holds the entries 41 to 43, and only entry 41 has a body. After a purge up to 42, the index has the
-//! slot of 43 and the body of 41.
+//! entry is *purged*: its slot is removed. But files may still use the entry's *body*, the data that it has written. So
+//! the body moves to a map of bodies. For example, the log holds the entries 41 to 43, and only entry 41 has a body.
+//! After a purge up to 42, the index has the slot of 43 and the body of 41.
 //!
 //! An *import* is a body that is stored without its entry, such as a copy from a peer. Imports are always in the map of
 //! bodies, even if an entry with the same index has a slot. For example, a follower has an entry 42 that was never
