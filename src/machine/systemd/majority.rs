@@ -33,8 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// * A majority remains without this node. This returns the node's notice at once, and the caller must close it after
 ///   the node has ended.
-/// * The majority needs this node, or the check has failed. No session can be closed without a majority, so this waits
-///   for the mounts, closes the notice while the node still runs, and returns `None`.
+/// * The majority needs this node, or the check has failed. This waits for the mounts, closes the notice itself, and
+///   returns `None`. The caller could not close the notice after the node has ended, because closing a session needs a
+///   majority.
 pub async fn wait_until_spare(remote: &Remote, notice: Proxy) -> Option<Proxy> {
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {

@@ -1,21 +1,21 @@
 //! Decides which descendants of the guard belong to the command of `keelfs lock`.
 //!
 //! The [*guard*](super) is the process that starts the user's command, and waits for all processes of the command. If
-//! the lock is lost, the guard kills them. The *first process* is the one that the guard itself has started.
+//! the lock is lost, the guard kills them. The process that the guard itself has started is the *first process*.
 //!
-//! An *orphan* is a process whose parent has ended. It becomes a child of the guard, and still belongs to the command.
-//! A *sid* is the id of a process session: see setsid(2).
+//! A process whose parent has ended, an *orphan*, becomes a child of the guard. Usually it still belongs to the
+//! command. But an orphan in another process session than the guard's (see setsid(2)) is a *daemon*: it has detached on
+//! purpose, so the guard neither waits for it nor kills it. The guard records daemons by their *sids*, the ids of their
+//! process sessions.
 //!
-//! The exception is a *daemon*: an orphan in another process session than the guard's. A daemon has detached on
-//! purpose, so the guard neither waits for it nor kills it.
+//! A program can also look like a daemon by accident: a script runs it in a new process session and waits for it, and
+//! then a signal ends the script. That program still belongs to the command. So when the command gets a signal, or a
+//! signal ends the first process, the guard stores the sids of the command's processes in `kept_sids`. An orphan with
+//! such a *kept* sid does not become a daemon.
 //!
-//! But such an orphan can also arise by accident: a script runs a program in a new process session and waits for it,
-//! and then a signal ends the script. That program still belongs to the command. So when the command gets a signal, or
-//! its first process is ended by one, the guard *keeps* the sids of the command's processes: an orphan with a kept sid
-//! does not become a daemon.
-//!
-//! The signal may end the script before the guard learns of that signal. So the guard searches for daemons once a
-//! second, and an orphan is *confirmed* as a daemon only when two searches in a row have found it.
+//! The signal may end the script before the guard learns of that signal, and so before the sids are kept. Therefore an
+//! orphan does not become a daemon at once. The guard searches once a second, and *confirms* an orphan as a daemon only
+//! when two searches in a row have found it.
 
 use super::state::Guard;
 use crate::machine::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};
@@ -39,9 +39,11 @@ impl Guard {
         self.kept_sids = self.command_processes().iter().map(|process| process.sid).collect();
     }
 
-    /// The processes for which the guard waits. An orphan in another process session is not awaited, even before two
-    /// searches have confirmed it as a daemon, and neither are its descendants. But the orphan is awaited if its sid is
-    /// kept, or if the lock is lost. A confirmed daemon is never awaited.
+    /// The processes for which the guard waits: all its descendants, with two exceptions. The descendants of an
+    /// excepted process are left out too.
+    ///
+    /// * A confirmed daemon.
+    /// * An orphan in another process session that is not confirmed yet, unless its sid is kept or the lock is lost.
     pub(super) fn awaited(&self) -> Vec<Process> {
         descendants(|pid| {
             let sid = sid_of(pid);

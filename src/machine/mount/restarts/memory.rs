@@ -4,8 +4,7 @@
 //! ends it and starts it again. Only a later check shows whether that has helped, so each subject has a *history*: what
 //! earlier checks have seen and done. Only the histories are saved for the next mount.
 //!
-//! A *workload* is the running processes of a subject, and an *engine* is Docker or Podman. The *bind mounts* are those
-//! that `/etc/fstab` makes from directories of the mount. They are *back* when they show the new mount.
+//! A *workload* is the running processes of a subject, and an *engine* is Docker or Podman.
 
 use super::discovery::PendingStart;
 use super::history_file::{self, Histories};
@@ -24,8 +23,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(15);
 /// Something that `keelfs status` shows.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Problem {
-    /// The subject, if its engine or systemd is restarting it. In a crash loop, the subject runs briefly between the
-    /// restarts. By this key, `Action::KeepReport` finds the problem and keeps it during that time.
+    /// Set if the subject's engine or systemd is restarting it. In a crash loop, the subject runs briefly between the
+    /// restarts, but its problem must stay. `Action::KeepReport` finds the problem by this key, and keeps it.
     pub(super) restarting: Option<SubjectKey>,
     pub(super) text: String,
 }
@@ -53,7 +52,8 @@ pub(super) struct Restarts<'a> {
     /// When the settling time last began: at the majority's first answer after the start or an outage, or at the death
     /// of an earlier mount. There is no such time while the loop still waits for that answer.
     pub(super) settling_began: Option<Instant>,
-    /// When the bind mounts were back, or the wait for them ended, as time since the boot. `None`: not yet.
+    /// `/etc/fstab` may bind directories of the mount to other paths. This is when those bind mounts showed the new
+    /// mount, or when the wait for them ended, as time since the boot. `None`: the wait has not ended yet.
     pub(super) binds_back_at: Option<Duration>,
     /// The last check has ended or started something.
     pub(super) has_acted: bool,

@@ -42,7 +42,7 @@ pub struct WatchedMount {
     pub restart: bool,
     pub proxy: Proxy,
     pub runtime: Handle,
-    /// Knows the programs that the mount has fenced.
+    /// Knows the programs that the mount has *fenced*: they have lost a lock or changes, so their changes fail.
     pub fences: Fences,
     /// The findings are dropped when the mount has ended, which ends the loop.
     pub findings: Weak<Mutex<Findings>>,
@@ -78,9 +78,9 @@ impl WatchedMount {
         let query = Query::Attributes { ino };
         // The loop calls this again and again, and the inode nearly always exists. So ask in two steps:
         //
-        // 1. A peek is cheap: it reads the state of the nearest node, however old, and ends no mount's delegation. It
-        //    goes through a sibling, a proxy without the mount's cache. Regular use of that cache would keep the lease
-        //    of an idle mount alive.
+        // 1. A peek is cheap: it reads the state of the nearest node, however old, and takes no inode back from a mount
+        //    with write-behind. The peek uses a sibling, a proxy without the mount's cache, because regular use of that
+        //    cache would make an idle mount keep renewing the cache's lease.
         // 2. The nearest node may not have a new inode yet, which then looks deleted. So if the peek finds the inode
         //    gone, a linearizable query must confirm that.
         let answer = async move {
