@@ -1,16 +1,18 @@
 //! The [`Reader`], and how it gets a state that is fresh enough for an answer.
 //!
-//! A linearizable answer must reflect every change that completed before the query began. A node with a lease answers
-//! from its own state ([`Replica::leases`]). Any other node asks the leader for a *read index*, a log index that covers
-//! all those changes, and waits until it has applied that index. A client may also accept a stale answer
-//! ([`Freshness::Nearest`]), or demand that a majority confirms the read index ([`Freshness::Confirmed`]).
+//! A linearizable answer must reflect every change that completed before the query began. So a node asks the leader for
+//! a *read index*, a log index that covers all those changes, and waits until it has applied that index. A node with a
+//! *lease* can skip the request, because no change becomes visible before that node has heard of it
+//! ([`Replica::leases`]). A client may also accept a stale answer ([`Freshness::Nearest`]), or demand that a majority
+//! confirms the read index ([`Freshness::Confirmed`]).
 //!
-//! A mount that holds a delegation may have changes that no node knows yet. If a query needs what is delegated, the
-//! delegation is a *blocker*. The node *recalls* it, which makes the mount send its changes, and runs the query again.
+//! A mount with write-behind holds a *delegation* of some inodes, and may have changes of them that no node knows yet.
+//! If a query needs such an inode, the delegation is a *blocker*. The node *recalls* the delegation, which makes the
+//! mount send its changes, and then runs the query again.
 //!
-//! A *witness* is a node that votes, but frees the contents of files. It answers only queries that may be stale, and
-//! otherwise makes its clients try the next node. It cannot serve reads of files, because it lacks most bodies. And it
-//! gets no lease: each change waits for all nodes with a lease, and so would wait for the slowest machine.
+//! A *witness* is a node that votes, but does not keep the contents of files. It answers only queries that may be
+//! stale, and otherwise makes its clients try the next node. It gets no lease, because each change would then have to
+//! wait for the witness, which may be the slowest machine.
 
 use crate::delegations::Delegations;
 use crate::gate::ReadGate;
@@ -24,7 +26,7 @@ use keelfs_raft::{LocalAnswer, Replica};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Answers queries and reads of files, from the current state or from a view.
+/// Answers queries and reads of files, from the current state or from a *view*, an older state kept for a backup.
 pub(crate) struct Reader {
     pub(super) replica: Replica,
     pub(super) leader: Arc<LeaderClient<Replica>>,
@@ -115,8 +117,9 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // The recall should begin at once, so the list depends on no object: a node with a lease would
-                // otherwise wait until the list is fresh. A stale list does no harm: it never reaches the client.
+                // Name no dependencies for the list of blockers, so that the recall begins at once. Otherwise a node
+                // with a lease would first wait until the list is fresh. A stale list does no harm, because it never
+                // reaches the client.
                 return (Evaluation::Blocked(delegations), no_dependencies());
             }
             let (value, dependencies) = evaluate(state);

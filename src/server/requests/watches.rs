@@ -63,17 +63,19 @@ impl Server {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
 
-        // Begin with a linearizable read of the applied index, for two reasons. The read fails on a node that is cut
-        // off, so the watcher moves to another node. And the read keeps this node's lease in use, and a node with a
-        // lease learns of commits at once.
+        // Begin with a linearizable read of the applied index, for two reasons:
+        //
+        // * The read fails on a node that is cut off, so the watcher moves to another node.
+        // * A node that serves reads keeps its lease, and the leader tells a node with a lease of each commit at once.
+        //   So the events arrive sooner.
         let applied_index = |state: &Arc<State>| {
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after {
                 // This index is new enough, because the watcher waits for the later entries anyway.
                 no_dependencies()
             } else {
-                // The index must cover all completed changes, or a valid `after` could seem to lie in the future. This
-                // makes the node ask the leader for such an index, and wait to apply it.
+                // The index must cover all completed changes, or a valid `after` could seem to lie in the future. With
+                // unknown dependencies, the node asks the leader for such an index, and waits to apply it.
                 UNKNOWN_DEPENDENCIES
             };
             (state.applied(), dependencies)

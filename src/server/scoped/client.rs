@@ -1,8 +1,11 @@
 //! What a node remembers about scoped certificates, and the client of one request.
 //!
-//! A scoped certificate restricts its client to a directory, to reading, or both: its *scope*. The [parent](super)
-//! checks each request against the scope. The state does not tell whether a certificate may use a deleted file, which
-//! has no path, or a *view*, an earlier state that the node keeps for a backup. So [`ScopedServer`] remembers both.
+//! A scoped certificate restricts its client to a directory, to reading, or both: its *scope*. The [parent
+//! module](super) checks each request against the scope. For two things, the state cannot tell whether a certificate
+//! may use them, so [`ScopedServer`] remembers who has used them:
+//!
+//! * a deleted file that is still open, and has no path;
+//! * a *view*, an earlier state that the node keeps for a backup.
 
 use crate::requests::Server;
 use bytes::Bytes;
