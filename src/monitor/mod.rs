@@ -1,8 +1,8 @@
 //! What programs and people see of a running node or mount: metrics, problems, and the status page.
 //!
-//! A node only reports facts, as metrics. Whoever wants a verdict collects the metrics of all nodes, and judges them. For
-//! example, node 2 reports `keelfs_disk_hangs 1`. Prometheus raises an alert from that line, and `keelfs status` and the
-//! status page derive the problem `disk-hangs` from the same line.
+//! A node only reports facts, as metrics. Whoever wants a verdict collects the metrics of all nodes, and judges them.
+//! For example, node 2 reports `keelfs_disk_hangs 1`. Prometheus raises an alert from that line, and `keelfs status`
+//! and the status page derive the problem `disk-hangs` from the same line.
 //!
 //! | file | contents |
 //! |---|---|

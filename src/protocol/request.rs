@@ -58,9 +58,11 @@ pub trait Call: Into<Request> + Send {
     /// Whether the request carries a client's command.
     const IS_COMMAND: bool = false;
 
-    /// When the leader refuses a command as late, it keeps the command's body for a while, and the client repeats the
-    /// command without the body. Returns whether this response to the repetition may mean that the leader no longer has
-    /// the body ([`BODY_DROPPED`](crate::BODY_DROPPED)). The client must then send the body again.
+    /// Whether the client must send the command's body again after this response.
+    ///
+    /// The leader refuses a command that is *late* (see `TimelySubmit`), but keeps its body for a while. So the client
+    /// repeats the command without the body. The response to that repetition may mean that the leader no longer has the
+    /// body ([`BODY_DROPPED`](crate::BODY_DROPPED)).
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
@@ -173,7 +175,7 @@ requests! {
     /// Test whether the node can connect to an address, such as that of a future member. The sender listens there, and
     /// proves that by answering with `token`. `Err` says why the test has failed.
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
-    /// As `ReadIndex`, but the leader does not rely on being trusted: it first lets a majority confirm that it leads.
+    /// As `ReadIndex`, but the leader always lets a majority confirm that it leads, instead of relying on its clock.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
     /// From a client with a cache: begin or renew the lease that has the number `client`. With `dropped: Some(index)`,
     /// the client confirms that it has dropped the cached answers that the entries up to that index touch. With
@@ -187,8 +189,8 @@ requests! {
     GetClock {} -> Clock(u64);
     /// Get the node's metrics, in the text format of Prometheus.
     GetMetrics {} -> Metrics(String);
-    /// From a backup: keep the node's current state as a view, and return its index. `None`: the node has too many
-    /// views.
+    /// From a backup: keep the node's current state as a *view*, from which the backup can read while the tree changes.
+    /// Returns the index of the view. `None`: the node has too many views.
     KeepView { wait_ms: u32 } -> View(Option<LogIndex>);
     /// From a backup: the view at this index is no longer needed. The client ignores the index in the response.
     EndView { at: LogIndex } -> View(Option<LogIndex>);

@@ -1,4 +1,7 @@
-//! Decides which old chains are deleted after a nightly backup.
+//! Decides which old backups are deleted after a nightly backup.
+//!
+//! Backups are deleted in whole chains. A *chain* is the archive of a full backup, and the incremental archives that
+//! follow it. With `--increments 6`, a complete chain has seven archives.
 //!
 //! Keeping the newest `--keep` chains is not enough. Take `--keep 2 --increments 6`: right after a full backup, the two
 //! newest chains reach back seven nights. But a run begins a new chain early if it finds the newest one damaged, for

@@ -115,7 +115,7 @@ async fn commit(
     targets: &[TreePath],
     output: Output,
 ) -> ExitResult {
-    // New files get their modes without the umask, as with cp(1). `tree` is the client, which knows the umask.
+    // As in cp(1), the bits of the umask are removed from the modes of new files. The client `tree` knows the umask.
     let transaction = transaction.with_umask_of(tree).await?;
     let written = items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
     // A write removes the expiry of its file, which the user may not expect.

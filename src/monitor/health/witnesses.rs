@@ -1,7 +1,8 @@
 //! Which nodes are witnesses, and what they keep for data nodes that are away.
 //!
-//! A witness frees the contents of files once enough data nodes have confirmed that they store them. While a data node
-//! is away, the witness may have to keep all new contents, and its disk fills up.
+//! A *witness* is a node that votes, but frees the contents of files once enough of the other nodes, the *data nodes*,
+//! have confirmed that they store them. While a data node is away, the witness may have to keep all new contents, and
+//! its disk fills up.
 
 use super::series::{number, of_member};
 use crate::monitor::names;
@@ -30,7 +31,7 @@ impl WitnessReport {
         Some(WitnessReport { kept_bytes: Some(kept_bytes), kept_for: Vec::new() })
     }
 
-    /// What the witness keeps, as in `keeps 3.0 GiB for node 2`. `None`: no data node is away, or the witness does not
+    /// What the witness keeps, as in `keeps 3G for node 2`. `None`: no data node is away, or the witness does not
     /// respond.
     pub fn burden(&self) -> Option<String> {
         let kept = size(self.kept_bytes?);

@@ -1,4 +1,5 @@
-//! How often the leader proposes a tick. Each tick is a synced write on every node, so an idle cluster makes few.
+//! How often the leader proposes a *tick*: an entry that only advances the *cluster time*, the clock by which files and
+//! sessions expire. Each tick is a synced write on every node, so an idle cluster makes few.
 //!
 //! A mount is *idle* while its session holds nothing, such as a lock or a delegation. Such a mount renews its session
 //! seldom. A cluster is idle while all its sessions belong to idle mounts whose renewals still arrive. Up to
@@ -7,8 +8,9 @@
 //! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
 //! * A member has *caught up*: it has the whole log, and did not at the previous check.
 //!
-//! The second rule protects the cluster time. A new leader continues from the last entry, and adds the time that has
-//! passed since that entry according to the voters (`raft::members::downtime`). Without the rule:
+//! The second rule keeps the cluster time from falling behind after a change of the leader. A new leader asks the
+//! voters how much time has passed since the last entry, and adds that to the entry's time (`raft::members::downtime`).
+//! Without the rule:
 //!
 //! 1. The last entry is made at 0 s. Node 3 is down, and gets that entry only at 100 s.
 //! 2. At 110 s, the leader fails. Node 3 counts from the moment when it saw the entry, and reports 10 s.
@@ -50,7 +52,8 @@ impl IdleSessions {
     /// Call this at each check. `up_to_date` are the members that respond and have the whole log.
     ///
     /// A follower passes an empty set. So when this node becomes the leader, all members seem to have just caught up,
-    /// and it proposes a tick. That is intended: a new leader's cluster time begins to run with its first stamp.
+    /// and it proposes a tick. That is intended: a new leader's cluster time begins to run only with its first
+    /// proposal.
     pub fn observe(&mut self, state: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
         for (session, renewed) in state.sessions_that_may_idle() {
             self.sessions.insert(session, LastIdle { at: now, renewed });

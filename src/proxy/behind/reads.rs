@@ -1,7 +1,8 @@
 //! How a client reads its own queued changes.
 //!
-//! With write-behind, a client *borrows* inodes under a delegation. It applies its changes to the *shadow*, a state in
-//! memory with copies of these inodes, and queues the changes for the cluster. [`Holder`] has the shadow and the queue.
+//! With write-behind, a client *borrows* inodes: the cluster gives it a *delegation*, the sole right to change them for
+//! a time. The client queues its changes for the cluster, and applies them at once to the *shadow*, a state in memory
+//! with copies of these inodes. [`Holder`] has the shadow and the queue.
 //!
 //! The cluster lacks the queued changes, but a program must see them. For example, a program has appended to a borrowed
 //! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
@@ -147,7 +148,7 @@ impl WriteBehindClient {
         self.wait_confirmed(entry, deadline).await
     }
 
-    /// Give later changes later times than these attributes have, which a program has got.
+    /// A program has got these attributes. Make sure that the times of future changes are later than the times in them.
     pub fn advance_seen_time(&self, inode: &Attributes) {
         self.holder.lock().advance_seen_time(inode);
     }

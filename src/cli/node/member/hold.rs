@@ -1,5 +1,7 @@
 //! `keelfs member hold-format` and `release-format`: set and remove the *hold*, which keeps the leader from raising the
 //! format of the state. While the format stays, the earlier release can still read the data.
+//!
+//! The hold is an extended attribute of the root directory, so these subcommands only set and remove that attribute.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -34,7 +36,8 @@ pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
     })
 }
 
-/// Fails if a node could raise the format, because its release knows a newer format, but not the hold.
+/// Fails if a node could raise the format despite the hold: its release supports a newer format, but is too old to know
+/// about holds. Such a node reports no `format_held`.
 fn check_obeyed(reports: &[NodeReport], format: u32) -> ExitResult {
     let may_raise = |report: &&NodeReport| report.format_held.is_none() && report.format_supported > Some(format);
     let names: Vec<String> = reports.iter().filter(may_raise).map(NodeReport::label).collect();

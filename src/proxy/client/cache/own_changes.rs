@@ -1,8 +1,9 @@
 //! How the commands of this client outdate its cache.
 //!
-//! The node sends no invalidations for the client's *own changes*, the commands that the client has sent itself. So
-//! what such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
-//! reply is never cached. Of the contents of a file, an own write outdates only its range.
+//! The client caches answers while it has a *lease*, during which its node sends an invalidation for each change by
+//! others. The node sends none for the client's *own changes*, the commands that the client has sent itself. So what
+//! such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
+//! reply is never cached. An own write outdates only the written range of the file's contents.
 //!
 //! The *front end*, such as a mount, passes answers on to the kernel, which caches them too. So each own change is
 //! also reported to the front end, through its callback `Cache::on_drop`, which drops the answers there.
@@ -102,10 +103,10 @@ impl OwnChange<'_> {
     /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
     pub(crate) fn complete(mut self) {
         if !self.touches.is_empty() {
-            // `begin_change` has told the front end already, and the cache has given no answers about these objects
-            // since. But the shadow may have answered meanwhile, without the effect of this command, which was sent
-            // directly to the cluster. So tell the front end again. Locking the lease for writing waits for each
-            // `CacheGuard`, under which such an answer may be on its way to the kernel.
+            // Tell the front end again, although `begin_change` has told it already. The cache has given no answers
+            // about these objects since. But the shadow may have answered, and its answer lacks the effect of this
+            // command, which was sent directly to the cluster. Such an answer may still be on its way to the kernel,
+            // under a `CacheGuard`. Locking the lease for writing waits for all these guards.
             self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
         self.outcome = Outcome::Known;
