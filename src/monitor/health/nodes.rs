@@ -142,7 +142,7 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
 fn of_witness(report: &NodeReport) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;
-    // `burden` is a phrase such as "keeps 3.0 GiB for node 2". If no data node is away, there is none, and no problem.
+    // `burden` is a phrase such as "keeps 3G for node 2". If no data node is away, there is none, and no problem.
     let burden = witness.burden()?;
     // Of the data nodes that are away, the advice names only the first.
     let absent = witness.kept_for.first()?;
