@@ -12,7 +12,7 @@ pub const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 pub struct Plan {
     /// Where the archives are.
     pub directory: PathBuf,
-    /// How many chains are kept.
+    /// How many *chains* are kept. A chain is a full backup with the incremental backups that continue it.
     pub keep: u32,
     /// How many incremental backups follow each full backup.
     pub increments: u32,

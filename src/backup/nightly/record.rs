@@ -4,9 +4,9 @@
 //! records have two uses:
 //!
 //! * `keelfs status` reads them to report backups that have failed or are overdue.
-//! * They show whether an incremental backup may continue an archive. It may not if the nodes' disks have returned to a
-//!   state from before that archive. A record names an archive only after the archive was made, so such a return
-//!   removes the name from the record too.
+//! * They show whether an incremental backup may continue an archive. That is allowed only while a record names the
+//!   archive. Suppose that the nodes' disks have returned to a state from before the archive: an incremental backup
+//!   would then miss changes. The name was recorded after the archive was made, so such a return removes the name too.
 //!
 //! Records describe the cluster, not its files. So backups omit them, and a restore of the root keeps the present ones.
 

@@ -1,6 +1,7 @@
-//! The restore from a snapshot for a program that uses the library: one call checks, logs the warnings, and restores.
+//! `Snapshot::restore`, with which a program that uses the library restores files from a snapshot.
 //!
-//! The command line takes the same steps, but has a user who reads the warnings, and who can interrupt the restore.
+//! That one call checks the restore, logs the warnings, and runs it. The command line takes the same steps, but shows
+//! the warnings to its user, who can also interrupt the restore.
 
 use crate::backup::restore::databases::Databases;
 use crate::backup::restore::staging::Observer;
@@ -39,6 +40,7 @@ impl Snapshot {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
+        // The futures of the steps are boxed, which keeps the future of this method small.
         let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
         if existing == Existing::Replace && !options.force {
             // Fail if a database runs in the live tree at `to`. The error names the option that skips this check.

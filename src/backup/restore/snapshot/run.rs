@@ -111,8 +111,8 @@ impl Restore {
         if self.target_equals_source().await? {
             return Ok(());
         }
-        // Nodes of early releases lack the commands for restores, the `RestoreStep`s. But these commands need no newer
-        // format than snapshots do, so a cluster with a snapshot knows them.
+        // A cluster that has a snapshot always knows the commands for restores, the `RestoreStep`s, because they need
+        // no newer format than snapshots do.
         let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
         if let Some(ino) = self.live_link(&self.source) {
