@@ -1,8 +1,9 @@
 //! `keelfs sessions`: the connected mounts and other clients, and what they hold.
 //!
 //! Each row joins three sources by the id of the session. A [`SessionEntry`] counts the files that the session holds. A
-//! [`DelegationEntry`] names what a mount with write-behind has borrowed. A [`ClientReport`] has the client's release,
-//! options and rate of changes.
+//! [`DelegationEntry`] names the inodes that a mount with write-behind has *borrowed*: the cluster has delegated them
+//! to the mount, which may change them in its own memory. A [`ClientReport`] has the client's release, options and rate
+//! of changes.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;

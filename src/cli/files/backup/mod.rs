@@ -1,8 +1,9 @@
-//! `keelfs backup`: saves a directory as of one log entry, as an archive that any tar extracts.
+//! `keelfs backup`: saves a directory in an archive that any tar extracts.
 //!
-//! One node keeps the state of that entry, a [`View`], while clients continue to write. If that node fails, the backup
-//! fails: no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot. With
-//! `--data`, the files come from the [`Disk`] of a stopped node instead of a cluster.
+//! The archive shows all files at one moment, as of one log entry. One node keeps the state of that entry, a [`View`],
+//! while clients continue to write. If that node fails, the backup fails: no other node has the state. A backup of a
+//! snapshot needs no view, because all nodes have the snapshot. With `--data`, the files come from the [`Disk`] of a
+//! stopped node instead of a cluster.
 //!
 //! An incomplete archive never looks complete. An archive that is written to a file has a temporary name until it is
 //! complete. Every archive also ends with a checksum, which `keelfs restore` demands.

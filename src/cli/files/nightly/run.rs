@@ -1,7 +1,8 @@
 //! `keelfs nightly run`: one run of the nightly backup.
 //!
 //! A run takes the cluster's lock for backups, writes the next archive, verifies it, and only then deletes old chains.
-//! So a run that fails to save deletes no backup.
+//! So a run that fails to save deletes no backup. A *chain* is a full backup with the incremental backups that continue
+//! it.
 //!
 //! For example, two machines share a directory, and their timers start at once. The second machine waits for the lock.
 //! With `--if-due` it then finds the recent archive of the first, and makes none of its own.
@@ -171,15 +172,14 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // The backup has failed, perhaps because the directory is full. That can happen even to a directory of the
-        // advised size, with space for `keep` chains and one more full backup:
+        // The backup has failed, perhaps because the directory is full. The rest of this function deals with one cause
+        // of that, an extra chain. It can fill even a directory of the advised size, with space for `keep` chains and
+        // one more full backup:
         //
         // 1. A chain ends early and is *short*, as after `--full`, or a chain is damaged.
         // 2. The newest `keep` chains now cover too few days, or are not all intact, so an extra chain is kept.
         // 3. The extra chain takes the space for the next full backup, which fails.
         // 4. Old chains are deleted only after a successful backup, so the same would happen each night.
-        //
-        // The rest of this function deals only with that case.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);

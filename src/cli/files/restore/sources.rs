@@ -48,7 +48,8 @@ pub struct Items {
 
 /// Open the archives in the order of their restore, and check that each incremental backup continues the one before.
 pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
-    // A directory of nightly backups, or an incremental backup in such a directory, stands for a whole chain.
+    // A directory of nightly backups, or an incremental backup in such a directory, stands for a whole *chain*: a full
+    // backup and the incremental backups that continue it.
     let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
     paths.extend_from_slice(&args.then);
     match paths.iter().filter(|path| *path == Path::new("-")).count() {
