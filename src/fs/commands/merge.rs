@@ -175,6 +175,7 @@ impl State {
     /// Whether the quota of a directory allows that its total changes from `old` to `new`: either the total does not
     /// grow, or it stays within the quota.
     fn quota_allows_total(&self, directory: Ino, old: Total, new: Total) -> bool {
+        // The change counts as removing the whole old total, and adding the whole new one.
         let used = old;
         let added = new;
         let removed = old;
@@ -204,9 +205,9 @@ impl State {
         self.record_event(EventKind::Attributes, live);
     }
 
-    /// A folder for temporary files gives everything below it a deadline that holds only inside a folder. End these
-    /// deadlines for all that is no longer inside one. A merge causes that in two ways: a folder gets the attributes of
-    /// an ordinary directory, or an entry is swapped out of a folder.
+    /// End the deadlines of all inodes that are no longer inside a *folder*. That is a directory for temporary files,
+    /// which gives everything below it a deadline to expire. A merge takes an inode out of a folder in two ways: a
+    /// folder gets the attributes of an ordinary directory, or an entry is swapped out of a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
             self.end_stale_deadlines(entry, before, directory);

@@ -1,13 +1,14 @@
 //! Plans a [merge](super::merge), the last step of a restore.
 //!
-//! A restore builds its tree in a *hidden directory* inside its *target*, the directory whose entries it replaces. The
-//! merge then swaps entries between this *restored* tree and the *live* tree around it. It swaps only the entries that
-//! differ, so that programs can go on using the other inodes. This file finds these entries, and changes nothing.
+//! For example, a restore of `/app`, its *target*, builds the *restored* tree in a *hidden directory* inside `/app`.
+//! The merge then swaps entries between that tree and the *live* tree, which programs see at `/app`. It swaps only the
+//! entries that differ, so that programs can go on using the other inodes. This file finds these entries, and changes
+//! nothing.
 //!
 //! The plan walks both trees together. Directories with the same path form a pair, and both stay where they are. A live
-//! file stays if its restored copy has the same attributes and refers to the same data in the log. That is so if the
-//! copy was made from a snapshot, and the file has not changed since. All other entries change places. No content is
-//! read.
+//! file stays if its restored copy has the same attributes and refers to the same data in the log. The data is the same
+//! if the copy was made from a snapshot, and the file has not changed since. All other entries change places. No
+//! content is read.
 //!
 //! One log entry executes the whole merge, so the plan counts its work, and fails if there is too much.
 
@@ -67,7 +68,7 @@ pub(crate) struct MergePlan {
 }
 
 impl MergePlan {
-    /// The inodes and names about which the merge outdates cached answers.
+    /// The inodes and names that the merge changes. Cached answers that depend on them become outdated.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
         let swaps = self
@@ -231,7 +232,8 @@ impl State {
     /// the files beside it, which the restore may change, and `keelfs lock` ends the command when its path no longer
     /// leads to the locked file.
     fn guards_a_command(&self, file: Ino) -> bool {
-        // Only `keelfs lock` gives its session a chosen lifetime.
+        // Such a lock is recognized by its session, which has chosen its own lifetime. Only the locks of the client
+        // library, which `keelfs lock` uses, have such a session.
         self.locks.held(file).any(|lock| self.lifetimes.contains(&lock.session))
     }
 

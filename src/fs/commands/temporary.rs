@@ -1,9 +1,10 @@
-//! Folders for temporary files: directories whose `default-ttl` has the form `1h unchanged` or `1h inside`.
+//! Folders for temporary files: directories whose attribute `user.keelfs.default-ttl` has the form `1h unchanged` or
+//! `1h inside`.
 //!
 //! In this file, *folder* always means such a directory. Everything that is created below a folder gets a *folder
-//! deadline*, which [holds only inside](ExpirySetting::Inside) the folder. For example, a program writes `/tmp/upload`,
-//! and then renames the file to `/data/report`. If the program crashes first, the file expires after an hour. After the
-//! rename, it is permanent.
+//! deadline*, a time at which it is deleted, which [holds only inside](ExpirySetting::Inside) the folder. For example,
+//! a program writes `/tmp/upload`, and then renames the file to `/data/report`. If the program crashes first, the file
+//! expires after an hour. After the rename, it is permanent.
 //!
 //! If folders are nested, an inode belongs to the nearest one. A folder deadline *ends*, which means that it is removed
 //! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
@@ -14,8 +15,8 @@
 //! nothing: otherwise an abandoned tree would need one more hour for each of its levels to disappear.
 //!
 //! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. So an
-//! inode alone says whether it expires, also to snapshots and backups. The alternative is to check where a file is when
-//! its deadline is due. Cost: that entry visits all names below the directory.
+//! inode alone says whether it expires, also to snapshots and backups. That would not be so if the cluster checked
+//! where a file is only when its deadline is due. Cost: that entry visits all names below the directory.
 //!
 //! Decision: the end of a folder deadline does not count as a change of the inode, and leaves its ctime alone. No cache
 //! needs to be invalidated, because no client caches a remaining time. But the next incremental backup must save the

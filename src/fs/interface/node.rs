@@ -27,9 +27,11 @@ pub enum NodeCommand {
 
 /// Which bodies witnesses may free.
 ///
-/// A data node *covers* the entries up to its newest Raft snapshot: even right after a restart, it knows that they are
-/// committed, and has those of their bodies that files use. The *horizon* is an index that enough data nodes cover to
-/// be a majority of the voters, so the witnesses need no bodies up to there (see `raft/replica/witnesses`).
+/// A witness is a voter that frees the *bodies* (file data) of all entries up to an index, the *horizon*. That is safe
+/// if the data nodes that *cover* the horizon are a majority of the voters (see `raft/replica/witnesses`).
+///
+/// A data node covers the entries up to its newest Raft snapshot: even right after a restart, it knows that they are
+/// committed, and has those of their bodies that files use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The index of the entry with the membership for which the leader has computed `horizon`. The command is refused

@@ -1,8 +1,10 @@
 //! The hash of the whole state, by which replicas find out whether they have diverged.
 //!
-//! Each map keeps a digest of its items up to date, so the hash only combines a few numbers. Nodes with different
-//! builds compare their hashes. So a part of the state counts only from the format that has introduced it: the quotas,
-//! for example, from format 5 on.
+//! Each map keeps a digest of its items up to date, so the hash only combines a few numbers.
+//!
+//! Nodes of different releases compare their hashes, so a new part of the state must not change the hash of a state
+//! that an earlier release can have. Most parts therefore count only from the format that has introduced them: the
+//! quotas, for example, from format 5 on. A few parts count only while they are present, in any format.
 
 use super::State;
 use super::hash::hash_of;
@@ -11,9 +13,8 @@ use crate::{DELEGATIONS_FORMAT, FORMAT_MIN, OUTAGES_FORMAT, SNAPSHOTS_FORMAT};
 impl State {
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // Two parts count when they are present, and not by the format: the record of the witnesses, and the record of
-        // when scheduled snapshots were last deleted early to make room. An absent part adds nothing, so that the hash
-        // equals that of the releases that do not know the part.
+        // These two parts count only while they are present: the record of the witnesses, and the record of when
+        // scheduled snapshots were last deleted early to make room.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));

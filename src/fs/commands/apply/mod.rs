@@ -12,8 +12,8 @@
 //! request may be executed when it arrives again:
 //!
 //! * `TooManyOutstanding`: the session keeps too many results already.
-//! * `Delegated`: another mount has something that the request needs, and can be made to give it up. The refusal also
-//!   *recalls* that thing, which means that the state records the need. There are two cases:
+//! * `Delegated`: another mount has something that the request needs, and can be made to give it up. Along with the
+//!   refusal, the state records that somebody waits for that mount, which is called a *recall*. There are two cases:
 //!   * The mount's delegation for write-behind has an inode, or reserves space in a quota. After the recall, the mount
 //!     returns its delegation.
 //!   * The mount holds a lock, but has long been silent. After the recall, the leader ends the mount's session.
@@ -131,7 +131,7 @@ impl State {
             return self.apply_queued(entry, queued);
         }
 
-        // Execute the request at most once.
+        // Execute the request at most once. `Bug::NoDedup` is a deliberate bug that the tests must find.
         if request.sequence < session.first_outstanding {
             return Err(Refusal::GivenUp);
         }

@@ -1,8 +1,8 @@
 //! Creating an inode: a file, a directory, a symlink or a special file.
 //!
-//! A new inode takes its owner from the caller, and inherits from its directory: the access control lists, a deadline,
-//! and the group if the directory has the setgid bit. For example, `mkdir` in a directory with that bit gives the new
-//! directory the same group, and the setgid bit too.
+//! A new inode takes its owner from the caller, and inherits from its directory: the access control lists, a *deadline*
+//! at which the inode expires if the directory has a `default-ttl`, and the group if the directory has the setgid bit.
+//! For example, `mkdir` in a directory with that bit gives the new directory the same group, and the setgid bit too.
 //!
 //! Creation has three layers, because some commands have made their own checks, or add the name in another way:
 //!
@@ -140,9 +140,9 @@ pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
 
 /// The deadline that a new inode gets from a plain `default-ttl` of its directory, such as `1h`.
 ///
-/// A `default-ttl` with the word `inside` or `unchanged` makes the directory a folder for temporary files. Such a
-/// setting also applies further below the folder, so the inode's own directory does not suffice to find it.
-/// [`State::inherit_folder_deadline`] applies it afterwards.
+/// The other forms, `1h inside` and `1h unchanged`, give no deadline here. They make the directory a folder for
+/// temporary files, and apply at any depth below it, so the inode's own directory does not suffice to find them.
+/// [`State::inherit_folder_deadline`] applies them afterwards.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
         ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),

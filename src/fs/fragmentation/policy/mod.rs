@@ -1,9 +1,12 @@
-//! Whether the extents in one *window*, a mebibyte of a file, are worth a rewrite.
+//! Decides which parts of a file are worth defragmenting. Each *window*, a mebibyte of the file, is decided separately.
 //!
-//! Small writes split a file into many extents, and leave *dead* bytes in older bodies: bytes that no file uses any
-//! more. A *rewrite* copies extents into one new body, so that the old bodies can be freed. It also *joins* adjacent
-//! extents into one, which saves memory and makes reads faster. The *gain* of a rewrite is the disk space that it
-//! saves, plus a fixed number of bytes for each join.
+//! Each write stores its data in the *body* of a log entry, and a file is a list of *extents*, which are ranges of such
+//! bodies. Small writes split a file into many extents, and leave *dead* bytes in older bodies: bytes that no file uses
+//! any more.
+//!
+//! A *rewrite* copies extents into one new body, so that the old bodies can be freed. It also *joins* adjacent extents
+//! into one, which saves memory and makes reads faster. The *gain* of a rewrite is the disk space that it saves, plus a
+//! fixed number of bytes for each join.
 //!
 //! Rewriting every window after every small write would copy far more than clients write. For example, a window has one
 //! body of 900 KiB, and 100 small appends after it. Only the appends should be rewritten. So the extents of a window
@@ -15,8 +18,8 @@
 //! A rewrite takes a *tail* of that list: the groups from some position to the end. In the example, the tail begins
 //! after the 900 KiB. The longest tail that satisfies one of two rules is chosen:
 //!
-//! 1. The gain is large enough. This rule causes little copying, because only writes of clients make bytes dead. For a
-//!    tail of 300 KiB, for example, the gain must be:
+//! 1. The gain is large compared with the bytes to copy. Only the writes of clients make bytes dead, so this rule
+//!    copies in proportion to what clients write. For a tail of 300 KiB, for example, the gain must be:
 //!    * 100 KiB, a third, if the file is *idle* (not written for a while) and no snapshot uses the bodies;
 //!    * otherwise 300 KiB if the tail is the whole list, and 1200 KiB, four times as much, if some groups stay.
 //! 2. The rewrite joins many extents, and no body has more than two fifths of the tail's bytes. This rule causes little

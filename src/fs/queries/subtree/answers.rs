@@ -14,12 +14,12 @@ use crate::{Answer, Blocked, Query, Refusal, SessionId, Space, Usage};
 use keelfs_base::limits::OBJECTS_MAX;
 
 impl Subtree<'_> {
-    /// The delegations that must end before this query is answered. Another mount may have borrowed inodes for
+    /// The delegations that must end before this query is answered. Inodes may be delegated to another mount for
     /// write-behind, and an answer about these inodes would lack the changes that are still in that mount's queue.
     ///
-    /// `holder` is the client's own session, whose delegation does not count. A query about an inode outside waits for
-    /// nothing, so the client cannot recall delegations there. Otherwise this is
-    /// [`State::blockers`](crate::State::blockers) for the same query about the translated inode.
+    /// `holder` is the client's own session, whose delegation does not count. A query about an inode outside the
+    /// directory waits for nothing, so that the client cannot recall delegations there. For any other query, the result
+    /// is that of [`State::blockers`](crate::State::blockers) for the translated inode.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
@@ -37,8 +37,8 @@ impl Subtree<'_> {
     /// and inodes whose change outdates a cached copy of the answer. If they are `None`, the answer must not be cached.
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let mut query = query.clone();
-        // The answer depends on the names that lead to its inode, beside what it depends on for any client. `above` has
-        // the names that lead to the directory, and `translate` adds those from the directory to the inode.
+        // For a scoped client, an answer has further dependencies: the names that lead to its inode. `above` has the
+        // names that lead to the directory, and `translate` adds those from the directory to the inode.
         let mut path_dependencies = self.above.clone();
         if let Some(ino) = query.inode_mut() {
             let translation = self.translate(ino, &mut path_dependencies);
