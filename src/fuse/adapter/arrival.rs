@@ -3,9 +3,9 @@
 //! A call usually waits for the cluster until the mount's `timeout`. With the mount option `hard`, calls have no
 //! deadline, and so wait through an *outage*, during which the majority is lost.
 //!
-//! An arrival also tells the mount something about the kernel's cache. A reply takes effect there only when the thread
-//! that asked for it runs again, and the kernel reports neither when nor with what result. The mount must know both to
-//! keep the cache correct, and infers them from that thread's next request.
+//! A request usually also shows that its thread has processed the previous reply. The mount needs to know that to keep
+//! the kernel's cache correct: a reply takes effect in that cache only when the thread that asked for it runs again,
+//! and the kernel reports neither when nor with what result.
 
 use super::shared::Adapter;
 use crate::abi::wire;
@@ -37,9 +37,9 @@ impl Adapter {
 
     /// Record what this request proves about the last reply to the same thread.
     fn confirm_last_reply(&self, request: &Request) {
-        // After another mount has renamed `a/d` to `b/d`, a reply shows `d` in `b`. The kernel then tries to move `d`
-        // in its cache, which may fail. If the last reply was of that kind, the move has succeeded if this request is
-        // about `d` (`wire::node` is the FUSE node id that the request is about).
+        // The last reply may have shown a directory `d` in a new place, as after another mount has renamed `a/d` to
+        // `b/d`. The kernel then tries to move `d` in its cache, which may fail. The move has succeeded if this request
+        // is about `d`. `wire::node` says which inode the request is about.
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
 
         // If the last reply has let the kernel cache a name, the cache time began when the thread processed that reply.

@@ -1,8 +1,10 @@
 //! A request for a lock, from before it is sent until its outcome is known.
 //!
-//! [`LockTable::begin`] *counts* a request as pending, and [`LockTable::end`] records what it got. Both are recorded
-//! for the *requester*: the lock owner, which is the kernel's number for a process or an open file, together with the
-//! handle of the open file, and the mount's session.
+//! The mount records its lock requests, so that it knows which locks to release when a file is closed.
+//! [`LockTable::begin`] *counts* a request as pending, and [`LockTable::end`] records what it got.
+//!
+//! Each record belongs to a *requester*, which has three parts: the lock owner (the kernel's number for a process or an
+//! open file), the handle of the open file, and the mount's session.
 //!
 //! If the requesting program is killed in between, the request is *abandoned*. The cluster may still grant it, and the
 //! mount must then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`]
@@ -24,9 +26,10 @@ pub enum Begin {
     /// The handle has lost locks, because the session in which it took them has ended. It may take no new ones, so that
     /// its program cannot continue as if it had held them all along.
     Lapsed,
-    /// The kernel reports the last close of a file late, and has given that file's owner number to the requester before
-    /// the report. The cluster would take the closed file's locks for the requester's. So the mount must release the
-    /// owner's old locks, call [`LockTable::release_ended`], and try again.
+    /// The requester has the owner number of a closed file whose locks are still held. That happens because the kernel
+    /// reports the last close of a file late, and may reuse the number before the report. The cluster would take the
+    /// closed file's locks for the requester's. So the mount must release the owner's old locks, call
+    /// [`LockTable::release_ended`], and try again.
     Reused,
 }
 
@@ -53,9 +56,9 @@ impl LockTable {
             }
         }
 
-        // If the processes of a database share this file as memory, the mount *claims* it: the mount locks the whole
-        // file in the cluster, and keeps its programs' locks itself. An unlock must go to where the lock is kept, so
-        // `is_claimed` is set only in a new entry, and never changes.
+        // `is_claimed` says that the lock is kept in the mount instead of in the cluster, as for a file that the
+        // processes of a database share as memory (see `claims`). An unlock must go to where the lock is kept, so the
+        // flag is set only in a new entry, and never changes.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -126,10 +129,10 @@ impl LockTable {
 
     /// The number of lock waits that this mount has cancelled or is about to cancel.
     ///
-    /// A cancel ends every wait of an owner for a range, also those of the owner's other threads. If the owner has an
-    /// older lock on the range, such as a shared one, a cancelled wait looks like a granted one: the owner no longer
-    /// waits, and holds the range. So a thread reads this number before and after its wait. If the number is unchanged,
-    /// nothing was cancelled.
+    /// A thread reads this number before and after its wait. If the number is unchanged, the wait was not cancelled.
+    /// The thread has no other way to tell, for two reasons. A cancel ends every wait of an owner for a range, also
+    /// those of the owner's other threads. And if the owner has an older lock on the range, such as a shared one, a
+    /// cancelled wait looks like a granted one: the owner no longer waits, and holds the range.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }

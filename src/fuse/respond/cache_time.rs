@@ -1,11 +1,14 @@
 //! Decides for how long the kernel may cache the attributes in a reply.
 //!
-//! The kernel keeps a copy of each inode's attributes. It silently discards the attributes in a reply if anything has
-//! updated that copy since the request began. Even the notification with which the mount ends the caching counts as an
-//! update. For example, a reply has the new mode 600, but is discarded: the copy keeps 644, which must not be cached.
+//! The kernel may cache only attributes that it certainly has already. The reason is that it may silently discard the
+//! attributes in a reply, and keep its older copy. For example, a reply has the new mode 600, but is discarded. The
+//! kernel's copy keeps 644, which must not be cached.
 //!
-//! So the kernel may cache only attributes that it certainly has already, so that a discarded reply loses nothing. That
-//! is certain in two cases, which the mount's [record of the inode](crate::kernel_cache::inode) recognizes:
+//! The kernel discards them if anything has updated its copy since the request began. Even a notification from the
+//! mount, which tells the kernel to stop caching the attributes, counts as such an update.
+//!
+//! A discarded reply loses nothing in two cases, which the mount's [record of the inode](crate::kernel_cache::inode)
+//! recognizes:
 //!
 //! * The attributes are *settled*: the kernel has had all of them for a while.
 //! * They are *steady*: the kernel has the newest mode, owner, link count and size, though perhaps older times.
@@ -65,8 +68,9 @@ impl Mounted {
             return KernelCopy::Uncertain;
         }
 
-        // An outdated ACL must not stay cached along with the attributes. The kernel drops the inode's ACLs before it
-        // asks for the attributes, but not before a lookup. So a lookup does not newly mark the attributes as settled.
+        // Only a request for the attributes themselves can make them settled, and a lookup cannot. The kernel drops the
+        // inode's cached ACLs before such a request, but not before a lookup. So after a lookup, an outdated ACL could
+        // stay cached along with the attributes.
         let drops_acls = !matches!(query, Query::Lookup { .. });
         let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, caller));
         if is_settled == Some(true) || self.is_steady(attributes, caller) {

@@ -1,9 +1,11 @@
 //! Lists the running processes of the programs that have lost changes, so that somebody can restart them.
 //!
 //! With write-behind, the changes in the mount's queue are lost if its session ends. A [`Loss`] records when that
-//! happened, and its *writers*: the programs that had changes in the queue. A [*program*](crate::callers::program) is a
-//! whole login, service or container. The loss names each writer by its *SIDs*, the ids that setsid(2) assigns to its
-//! processes. So this file searches `/proc` for the processes with those SIDs.
+//! happened, and its *writers*: the programs that had changes in the queue.
+//!
+//! A [*program*](crate::callers::program) is a whole login, service or container, and so may have many processes. The
+//! loss identifies these processes by their *SIDs*, the ids that setsid(2) assigns. So this file searches `/proc` for
+//! the processes with those SIDs.
 
 use super::records::Losses;
 use crate::callers::process::Process;

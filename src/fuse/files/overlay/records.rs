@@ -4,8 +4,8 @@
 //! that page through a mapping, the kernel sends the whole page in a *write-back*, which would restore the old bytes.
 //! So the mount *remembers* each completed write, to [lay it over such a page](super).
 //!
-//! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
-//! the file since it was opened on this mount, which is rare.
+//! The remembered writes are limited in bytes and in time. For most files nothing is remembered, because the kernel has
+//! cached no pages of the file since it was opened on this mount.
 
 use super::completed::Completed;
 use super::ranges::intersection;

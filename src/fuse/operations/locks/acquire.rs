@@ -1,9 +1,9 @@
 //! Gets a lock, in as many attempts as that takes.
 //!
-//! The locks of a closed file are ended in the background, by a [*release*](super::release). Until then they could
-//! conflict with a new request, so each attempt first waits for the releases on the inode. It then *counts* the request
-//! in the mount's [lock table](crate::locks), so that a close knows that there may be a lock to end. Then it sends the
-//! command, and waits for the grant if the cluster has queued the request.
+//! An attempt has three steps. First it waits for any [*release*](super::release) on the inode: the locks of a closed
+//! file are ended in the background, and until then could conflict with the request. Second, it *counts* the request as
+//! pending in the mount's [lock table](crate::locks), so that a later close knows that there may be a lock to end.
+//! Third, it sends the command, and waits for the grant if the cluster has queued the request.
 //!
 //! Only one mount at a time may lock the index file of an SQLite or LMDB database. For a request on such a file, the
 //! mount first needs a [*claim*](crate::locks::claims): a lock of its own, which excludes all other mounts.
@@ -24,7 +24,8 @@ use keelfs_proxy::Failure;
 use std::time::Instant;
 
 impl Call {
-    /// Make attempts to get a lock until one has a final outcome.
+    /// Make attempts to get a lock until one has a final outcome. `signal` becomes initialized when the caller gets a
+    /// signal.
     pub(super) async fn acquire(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         loop {
             self.wait_for_releases(request, signal).await?;
@@ -40,7 +41,8 @@ impl Call {
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
-                // A wait for a lock has no deadline, so it outlasts these failures.
+                // Each of these failures means that one attempt has timed out. A wait for a lock has no deadline, so it
+                // goes on.
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
@@ -73,9 +75,8 @@ impl Call {
     async fn make_attempt(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
-        // All mappings of a file on this mount share its pages. If a process with such a mapping has lost a lock, the
-        // mount refuses to write any of these pages back. A new holder's stores into them would be lost too, so refuse
-        // the lock.
+        // Refuse the lock if a process that has mapped this file has lost a lock. The mount then writes none of the
+        // file's pages back. All mappings on this mount share those pages, so a new holder's stores would be lost too.
         self.check_pages_not_fenced(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };

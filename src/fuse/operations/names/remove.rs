@@ -37,7 +37,8 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    // The kernel drops its cached name itself. So end the mount's records of that name, its *grants*.
+                    // The kernel drops its cached name itself. So the mount only ends its *grants*, its records that
+                    // the kernel may cache the name.
                     self.update_name_grants(&[ChangedName::Dropped(&location)]).await;
                     return Ok(());
                 }

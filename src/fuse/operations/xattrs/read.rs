@@ -11,11 +11,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 impl Call {
-    /// Read an extended attribute. Every value for the kernel must come from here, where reads of ACLs are counted.
+    /// Read an extended attribute. Every value for the kernel must come from here, because this method records whether
+    /// the kernel may have cached an ACL of the inode.
     ///
-    /// The kernel caches each ACL that it reads for as long as it caches the inode's attributes, such as the mode. None
-    /// of those attributes shows whether the ACL is still current. So once the kernel may have an ACL, the mount is
-    /// stricter about letting it cache them.
+    /// Once the kernel may have an ACL, the mount is stricter about letting it cache the inode's attributes, such as
+    /// the mode. The reason: the kernel keeps the ACL for as long as it caches those attributes, and none of them shows
+    /// whether the ACL is still current.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {
