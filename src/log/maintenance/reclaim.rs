@@ -1,7 +1,8 @@
 //! Frees the disk space of dead data: removes segments that are no longer needed, and punches holes for dead bodies.
 //!
-//! The log keeps two kinds of bodies apart from the entries of the Raft log: the bodies of *purged* entries, which a
-//! Raft snapshot has replaced, and *imports*, which were stored without their entries, such as copies from a peer.
+//! The log is also where the contents of files are stored: a write puts its data into the *body* of an entry. So a body
+//! stays when its entry is *purged*, that is, replaced by a Raft snapshot. The log also has *imports*: bodies that were
+//! stored without their entries, such as copies from a peer.
 //!
 //! Such a body is *live* while the state refers to it, and *dead* afterwards. For example, a user deletes a file whose
 //! 1 MiB is the body of the purged entry 41. The caller's function `is_live` then returns false for 41. A *reclaim*
@@ -10,8 +11,8 @@
 //!
 //! The body of a *truncated* entry, which Raft has removed from the end of the log, is dead too.
 //!
-//! A purge or a truncation takes effect in memory at once, but its record is only queued for the writer. Freeing space
-//! before that record is durable would damage the log:
+//! A purge or a truncation takes effect in memory at once, but its record is only queued for the writer. No space may
+//! be freed before that record is durable. Otherwise this could happen:
 //!
 //! 1. Entry 41 is purged in memory, and its body is dead.
 //! 2. A hole is punched in the place of that body.

@@ -42,7 +42,8 @@ impl Segment {
     /// Verify the head and the command at the start of `record`, and that they belong to entry `id`.
     fn verified_command(&self, position: &Position, id: EntryId, record: &Bytes) -> Result<Bytes, StorageError> {
         let header = self.check_head(position, &record[..position.head_bytes()], RecordKind::Entry, id.index)?;
-        // Of the id, `check_head` has compared only the index, because a body without its entry has no more than that.
+        // `check_head` has compared only the index, because it also checks bodies that are stored without their
+        // entries, of which only the index is known. So compare the whole id here.
         if header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }

@@ -14,7 +14,8 @@
 //! 42 were durable. If no batch follows, the writer appends a *mark* as the proof. That is a small record, which also
 //! names the last committed entry.
 //!
-//! When a segment is full, the writer *seals* it, and continues in a new one.
+//! When a segment is full, the writer *seals* it with a table of contents, the Seal record, and continues in a new
+//! segment.
 //!
 //! Invariants:
 //!
@@ -66,7 +67,7 @@ pub struct Writer {
     /// The table of contents so far, for the Seal record of the segment.
     rows: Vec<SealRow>,
     /// The vote, and the last purged, committed and appended entry, as of all staged and written records. The next
-    /// State record repeats them.
+    /// segment repeats them in its first record, the State record.
     recorded: RecordedState,
     staged: StagedRecords,
     /// Writes zeros ahead of small batches, which makes their syncs faster.
