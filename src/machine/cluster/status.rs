@@ -73,9 +73,9 @@ pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
 }
 
-/// The state of the cluster of `remote`, and whether a majority has confirmed a read. The cluster need not be one of
-/// `keelfs cluster`. If it is, and runs on this machine, its dead mounts are added. So is a node of this machine
-/// that still runs the program of an earlier package.
+/// The state of the cluster of `remote`, and whether a majority has confirmed a read. This works for any cluster, and
+/// adds two kinds of problems that only this machine can see. The first is a dead mount, if `keelfs cluster` runs the
+/// cluster here. The second is a node of this machine that still runs the program of an earlier package.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
     // The nodes of `keelfs cluster` listen on loopback, so for other clusters the search is skipped.

@@ -1,8 +1,8 @@
-//! The [ledger](Ledger) as `keelfs invite` sees it: all that the running nodes and this copy of the CA know.
+//! Collects, for `keelfs invite`, what the running nodes and this machine's CA know about the cluster's certificates.
 //!
-//! The ledger's entries are invitations, which give a certificate its name, and the CA's signed lists of revoked
-//! certificates. They are no entries of the Raft log. So this module asks each node for its copy of the ledger, merges
-//! the copies, and sends each new entry to each node.
+//! That knowledge is the [ledger](Ledger). Its entries include invitations, which give a certificate its name, and the
+//! CA's signed lists of revoked certificates. The ledger is not in the Raft log, and each machine has its own copy. So
+//! this module asks each node for its copy of the ledger, merges the copies, and sends each new entry to each node.
 //!
 //! The CA's directory may have entries that the nodes lack: invitations from earlier releases, or a revocation that was
 //! made without a connection to the cluster. So [`Registry::import`] sends those to the nodes too.
@@ -93,8 +93,8 @@ impl Registry {
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
-            // Nodes record when a certificate is used, and a *tracked* certificate without such a record counts as
-            // unused. But this one may date from a release whose nodes recorded nothing.
+            // The certificate is not *tracked*, because it may date from a release whose nodes did not record its use.
+            // A tracked certificate without such a record would count as unused.
             let is_tracked = false;
             self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }

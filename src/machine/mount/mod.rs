@@ -1,4 +1,5 @@
-//! The mounts of this machine: their mount points, the process that serves a mount, and the recovery after a loss.
+//! The mounts of this machine: their mount points, the process that serves a mount, and the restart of the programs
+//! that a failed mount has broken.
 //!
 //! The crate `fuse` answers the kernel's requests. Everything around that is here:
 //!
@@ -6,9 +7,9 @@
 //!   programs cannot write to the local disk while nothing is mounted.
 //! * **The process** of a mount runs [`serving`]. Either a user starts that process, and learns the result through
 //!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
-//! * **After a loss**, programs need a restart. For example, when the mount's process was killed, containers still hold
-//!   the dead mount, on which every call fails. [`dead_mounts`] finds these containers, `restarts` restarts them, and
-//!   `incidents` tells the cluster.
+//! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. For example, when the
+//!   mount's process was killed, containers still hold the dead mount, on which every call fails. [`dead_mounts`] finds
+//!   these containers, `restarts` restarts them, and `incidents` tells the cluster.
 //!
 //! A system call on a mount may never return, as when the cluster has no majority. So this code reads the kernel's
 //! tables where it can ([`points`], [`overlap`]), and [`probe`] makes its calls in another thread, with a time limit.

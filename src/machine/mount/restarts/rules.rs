@@ -9,8 +9,8 @@
 //! old, so it is only reported. Wherever the facts leave a doubt, the rules report and change nothing.
 //!
 //! keelfs starts a subject only if its policy is [`Policy::Restart`], and there is evidence that it should run now. For
-//! a container, only a history is such evidence. A failed start is not, because the engines keep its error for ever.
-//! For a unit, a failed start is evidence too, because it is looked up in the journal of this boot only.
+//! a container, only a history is such evidence. A failed start is no evidence, because the engines keep its error for
+//! ever. For a unit, a failed start is evidence too, because only the journal of this boot is searched for it.
 
 use crate::fs::Harm;
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,8 @@ pub struct Facts {
     pub may_end: bool,
     /// How often keelfs has started the subject since it last worked.
     pub starts: u32,
-    /// The mount is *settling*: it is new, or has just had an outage. A subject that fails now counts as a victim.
+    /// The mount is *settling*: it is new, or has just had an outage. If a subject fails now, the mount counts as the
+    /// cause.
     pub is_settling: bool,
 }
 

@@ -1,9 +1,9 @@
-//! A *subject* is a container or service that uses the mount, and that the mount restarts after a loss. This module
-//! knows how to end a subject, how to start it, and what to tell its owner.
+//! Ends and starts a *subject*: a container or service that uses the mount. A subject needs a restart when it has lost
+//! a lock or changes, or holds a dead mount. This module also words what `keelfs status` tells the subject's owner.
 //!
-//! The way depends on who supervises the subject. systemd restarts a service. A plain container is stopped and started
-//! through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and its supervisor
-//! creates a successor.
+//! How a subject is restarted depends on who supervises the subject. systemd restarts a service. A plain container is
+//! stopped and started through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and
+//! its supervisor creates a successor.
 //!
 //! A *job* is a unit that is meant to run only once, and a *daemon* is a unit that is meant to keep running. A restart
 //! would repeat the work of a job, so keelfs aborts a job instead, unless a daemon requires it.
