@@ -1,9 +1,10 @@
 //! The client's side of a transaction.
 //!
-//! A transaction is one log entry, but the contents that it writes may be much larger than one body. So the client
-//! first *stages* them as *pieces*: files without a name, of one body each. For example, a write of two and a half
-//! bodies becomes three `Stage` commands, and then one `Transaction` command that names the three inodes. The client
-//! keeps the pieces open until the transaction has its reply, because the cluster deletes unused orphans.
+//! A transaction is one log entry, but it may write much more than the 1 MiB that fits into the *body* of an entry. So
+//! the client first uploads, or *stages*, the contents as *pieces*: files without a name, of one body each. For
+//! example, a write of 2.5 MiB becomes three `Stage` commands, and then one `Transaction` command that names the three
+//! inodes. The client keeps the pieces open until the transaction has its reply, because the cluster deletes an
+//! *orphan*, a file without a name, once nobody uses it.
 //!
 //! The pieces also supply versions. Each file that a transaction changes needs a new version, which is a log index, and
 //! no two files may have the same version. But the transaction has only one index. So one file gets that index, and
@@ -104,6 +105,8 @@ impl Proxy {
     }
 
     /// Stage a content as pieces. The pieces exist until the result is dropped.
+    ///
+    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again.
     #[inline(never)]
     pub fn stage_content(&self, sender: Sender, content: &Bytes) -> BoxFuture<'_, Result<Vec<InUse>, Failure>> {
         Box::pin(self.stage_all(sender, split(content)))

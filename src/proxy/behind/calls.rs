@@ -1,8 +1,8 @@
 //! What the calls of a proxy share while it writes behind, and how they wait for the [sender](super::sender).
 //!
-//! With write-behind, changes of *borrowed* (delegated) inodes complete in memory, and are put into a queue. A task,
-//! the *sender*, sends the numbered entries of that queue, and the cluster *confirms* them. If the session ends first,
-//! the queue is *given up*, and its changes are lost.
+//! With write-behind, the cluster delegates inodes to this client. Changes of these inodes complete in memory, and are
+//! put into a queue. A task, the *sender*, sends the numbered entries of that queue, and the cluster *confirms* them.
+//! If the session ends first, the queue is *given up*, and its changes are lost.
 //!
 //! The [`Holder`] has the queue and the delegation, and the calls share it with the sender under one lock. A call that
 //! cannot go on wakes the sender, and checks again each time the sender has made progress. For example, `fsync` waits
@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 
 /// The options of write-behind.
 pub struct WriteBehind {
-    /// How long the cluster waits for this client if it falls silent with borrowed inodes.
+    /// How long the cluster waits for this client if it falls silent while it has a delegation.
     pub lifetime: Duration,
     /// How long closing the proxy waits for each request of the queue.
     pub close_time: Duration,
@@ -52,10 +52,12 @@ pub(crate) struct WriteBehindClient {
     pub(super) shared: Arc<ProxyParts>,
     pub(super) options: WriteBehind,
     pub(super) holder: Mutex<Holder>,
-    /// Tells the programs apart after a loss. If it is not set, all callers count as one program.
+    /// Tells which program a caller belongs to, so that only the programs with lost changes get errors. If it is not
+    /// set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
-    /// A *shadow* has copies of the borrowed inodes. A call asks the shadow which inodes it lacks for a command, and
-    /// then borrows those. While there is no delegation, and so no shadow, the call asks this one, which has no inodes.
+    /// A *shadow* has copies of the delegated inodes. A call asks the shadow which inodes it lacks for a command, and
+    /// then requests those. While there is no delegation, and so no shadow, the call asks this one, which has no
+    /// inodes.
     pub(super) empty_shadow: Shadow,
     /// Ends the pause of the sender, for example because a call waits for it.
     pub(super) wake_sender: Notify,
@@ -104,8 +106,8 @@ impl WriteBehindClient {
         }
     }
 
-    /// Do not count a call's wait for the cluster as a pause of its program. The [policy](super::policy) borrows inodes
-    /// only if changes follow each other quickly.
+    /// Do not count a call's wait for the cluster as a pause of its program. The [policy](super::policy) asks for a
+    /// delegation only if changes follow each other quickly.
     pub fn exclude_wait(&self, since: Instant) {
         self.holder.lock().policy.exclude_wait(since.elapsed(), Instant::now());
     }

@@ -1,21 +1,23 @@
-//! When a client with write-behind borrows inodes, and which ones. This affects only the speed, not the results.
+//! Decides when write-behind is worthwhile for a client, and for which inodes. This affects only the speed, not the
+//! results.
 //!
-//! A client can queue a change only after a log entry, the *grant*, has delegated the inodes to it. Otherwise the
-//! change is *synchronous*: it waits for the cluster. Another client that needs a borrowed inode *recalls* the
-//! delegation, and waits until the client has sent its queue and returned the inodes.
+//! A client can queue a change only after it has *borrowed* the inodes, which means that a log entry, the *grant*, has
+//! delegated them to it. Otherwise the change is *synchronous*: it waits for the cluster. If another client needs a
+//! borrowed inode, it *recalls* the delegation, and waits until the queue is sent and the inodes are returned.
 //!
 //! A grant costs a round of replication, makes other clients wait, and puts the queued changes at risk of a loss. So a
 //! client borrows only if all of this holds:
 //!
-//! * The client is *busy*: it has enough *credit*. Each change earns 50 ms of credit, and the time between two changes
-//!   uses credit up. For example, a logger that writes every 20 ms gains 30 ms with each line, and is soon busy. A
-//!   logger that writes every 200 ms never is.
+//! * The client makes changes in quick succession, which this file calls *busy*. The measure for that is its *credit*:
+//!   each change earns 50 ms of credit, and the time between two changes uses credit up. For example, a logger that
+//!   writes every 20 ms gains 30 ms with each line, and is soon busy. A logger that writes every 200 ms never is.
 //! * Its last few changes in a row, the *streak*, could all have been queued.
 //! * No other client has needed the inodes recently. An inode that was recalled or not granted is *paused* for a while.
 //! * The client is not *suspended*: after a recall, it borrows nothing at all for a moment.
 //!
 //! The first two conditions are waived for a short [burst](super::bursts) of changes, if borrowing would have saved
-//! time in the previous burst at the same inode.
+//! time in the previous burst at the same inode. A burst is *spoiled*, and does not count as saving time, if it has a
+//! sync or a command that cannot be queued, or if another client recalls the delegation.
 
 use super::bursts::Bursts;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;

@@ -1,13 +1,17 @@
 //! Chooses the next step for a command under [write-behind](super): queue it, prepare for that, or send it directly.
 //!
-//! The client has copies of the inodes that the cluster has *delegated* to it, the *shadow*. If the shadow has all
-//! inodes that a command uses, the command runs there, and is queued. Otherwise the client needs a *grant* of the other
-//! inodes. It asks its *policy* whether a grant is worthwhile, looks up the unknown names, and looks ahead for inodes
-//! that later commands will need. Then the *sender*, the task that sends the queue, asks for the grant.
+//! For example, a program calls `unlink("a/b")`. If the cluster has *delegated* both `a` and `b` to this client, the
+//! command runs on the client's copies of these inodes, the *shadow*, and is queued.
 //!
-//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [`Reason`] is for
-//! the policy and the statistics, and `Reason::Command` just means that the command cannot be queued. All choices are
-//! made under the lock of the [`Holder`], which has the shadow, the queue and the policy.
+//! Otherwise the client first needs a *grant*, a log entry that delegates the missing inodes. The client checks that a
+//! grant is worthwhile, looks up the inode of `b`, and predicts which inodes later commands will need. Then the
+//! *sender*, the task that sends the queue, asks for the grant.
+//!
+//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [`Reason`] for
+//! that serves only the statistics and the *policy*, which decides whether grants are worthwhile. `Reason::Command`
+//! means that the command cannot be queued.
+//!
+//! All choices are made under the lock of the [`Holder`], which has the shadow, the queue and the policy.
 
 use super::steps::{CommandCall, NextStep, Preparation};
 use crate::behind::calls::WriteBehindClient;
@@ -48,8 +52,9 @@ impl WriteBehindClient {
             }
         }
 
-        // If the kernel caches pages of a file, as for a mapping, the mount tells by the file's version which pages are
-        // current. A queued change has no version yet, so the changes of such a file's content are synchronous.
+        // Changes of the content of a mapped file are synchronous, as are those of any file whose pages the kernel
+        // caches. The mount needs the file's version to tell which pages are current, and a queued change has no
+        // version yet.
         let is_mapped = |ino| (self.options.needs_versions)(ino);
         match shadow.plan(command) {
             Plan::Never => synchronous(Reason::Command),

@@ -1,9 +1,9 @@
 //! Completes a command in memory, without waiting for the cluster.
 //!
-//! With [write-behind](super), the cluster *delegates* inodes to a client, which keeps copies of these *borrowed*
-//! inodes in its *shadow*. A command runs on the shadow, which gives the reply. The command then goes into the queue,
-//! which a task, the *sender*, sends to the cluster later. Both steps happen under the lock of the [`Holder`], so the
-//! cluster executes the commands in the same order as the shadow.
+//! With [write-behind](super), the cluster *delegates* inodes to a client, which keeps copies of them in its *shadow*.
+//! A command runs on the shadow, which gives the reply. The command then goes into the queue, which a task, the
+//! *sender*, sends to the cluster later. Both steps happen under the lock of the [`Holder`], so the cluster executes
+//! the commands in the same order as the shadow.
 
 use super::steps::CommandCall;
 use crate::behind::calls::WriteBehindClient;
@@ -32,9 +32,9 @@ impl WriteBehindClient {
             Err(refusal) => return Some(Err(refusal)),
         };
 
-        // The answers of nodes lack this change until the cluster has confirmed it. So for that time, the cache gives
-        // no answers about the inodes and names that the command touches. The front end, such as a mount's kernel,
-        // must also drop what the shadow has answered earlier about the `used` inodes.
+        // Until the cluster has confirmed this change, the cache must give no answers about the inodes and names that
+        // the command touches. Its answers come from nodes, which lack the change. The front end, such as a mount's
+        // kernel, must also drop what the shadow has answered earlier about the `used` inodes.
         let touched = Touch::of(command);
         if !touched.is_empty()
             && let Some(cache) = self.shared.cache.get()
@@ -63,7 +63,8 @@ impl WriteBehindClient {
         Some(Ok(reply))
     }
 
-    /// Queue the report that a file was closed, if the file is borrowed. `false`: the report was not queued.
+    /// Queue the report that a file was closed, if the file is delegated to this client. `false`: the report was not
+    /// queued.
     pub fn queue_close(&self, ino: Ino) -> bool {
         let mut holder = self.holder.lock();
         if !holder.queue.has_space() || holder.usable_for(ino).is_none() {

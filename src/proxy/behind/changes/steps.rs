@@ -1,10 +1,11 @@
 //! A command on its way into the queue of write-behind: what must happen next, and what was found out so far.
 //!
-//! A command can be queued only after it has run on the *shadow*, the client's copy of the inodes that it has
-//! *borrowed* from the cluster. A request for further inodes, a *grant*, names them by their numbers. So for
-//! `unlink("a/b")`, the client may first have to look `b` up, and then wait for the grant. A command that is not queued
-//! is *synchronous*: its caller sends it, and waits for the cluster. The [parent module](super) has the loop that takes
-//! these steps.
+//! A command can be queued only after it has run on the *shadow*, the client's copy of the inodes that the cluster has
+//! delegated to it. To get further inodes, the client asks for a *grant*, and must name the inodes by their numbers. So
+//! for `unlink("a/b")`, the client may first have to look `b` up, and then wait for the grant.
+//!
+//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [parent
+//! module](super) has the loop that takes these steps.
 
 use crate::behind::policy::Reason;
 use crate::behind::walk::Forecast;

@@ -1,9 +1,11 @@
-//! The [`Holder`], and what it says about the borrowed inodes.
+//! The [`Holder`]: all that one client knows about its write-behind.
 //!
-//! With write-behind, a client *borrows* inodes: a log entry, the *grant*, delegates them to the client. The client
-//! changes its copies of them, the *shadow*, and queues the changes. A task, the *sender*, sends the grants and the
-//! changes to the cluster. Another client that needs a borrowed inode *recalls* the delegation. The [parent](super)
-//! shows how a delegation begins and ends.
+//! With write-behind, a change returns before the cluster has it. That is possible only for inodes that the cluster has
+//! *delegated* to the client, by a log entry called the *grant*. The client changes its own copies of these inodes, the
+//! *shadow*, and puts the changes into a queue.
+//!
+//! A task, the *sender*, sends that queue to the cluster, and asks for the grants. Another client that needs a
+//! delegated inode *recalls* the delegation. The [parent](super) shows how a delegation begins and ends.
 
 use super::delegation::Delegation;
 use crate::behind::policy::{Policy, Reason};
@@ -17,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Holder {
     pub delegation: Option<Delegation>,
     pub queue: Queue,
-    /// Decides when to borrow, and which inodes to avoid because other clients use them.
+    /// Decides when to ask for a grant, and which inodes to avoid because other clients use them.
     pub policy: Policy,
     /// Follows a program that goes through a whole tree, such as `rm -r`.
     pub walk: Walk,
@@ -49,7 +51,7 @@ impl Holder {
         !has_work
     }
 
-    /// Whether this inode is borrowed, even if the delegation is no longer usable.
+    /// Whether this inode is delegated to the client, even if the delegation is no longer usable.
     pub fn holds(&self, ino: Ino) -> bool {
         self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
     }

@@ -1,8 +1,9 @@
-//! The sender: the task that sends the queue, until the cluster has it or the session has ended.
+//! The sender: the background task that brings a client's queued changes to the cluster. It tries until the cluster has
+//! them, or the session has ended.
 //!
-//! With write-behind, the cluster delegates inodes to a client, their *holder*. The holder changes in-memory copies of
-//! them, the *shadow*, and queues the changes. The queue has numbered entries of three kinds: a *grant* asks for
-//! inodes, a list of changes modifies them, and the *return* gives them all back.
+//! With write-behind, the cluster delegates inodes to a client. The client changes in-memory copies of them, the
+//! *shadow*, and queues the changes. The queue has numbered entries of three kinds: a *grant* asks for inodes, a list
+//! of changes modifies them, and the *return* gives them all back.
 //!
 //! The sender gathers changes for a moment, unless somebody waits for them. Then it sends the next entries in a `Flush`
 //! request. The response is the *status* of the delegation, which also tells whether another client has *recalled* the
@@ -10,8 +11,9 @@
 //! nothing to send, asks its node for the status.
 //!
 //! Not every command is queued. A *synchronous* command is sent by its caller, who waits for the cluster. The sender
-//! never waits for such a command, not even before the return. Otherwise two holders could deadlock: each has sent a
-//! synchronous command that needs an inode of the other, and so waits for a return that waits for the other's command.
+//! never waits for such a command, not even before the return. Otherwise two clients could deadlock. Suppose that A and
+//! B have each sent a synchronous command that needs an inode of the other. A's command waits for B's return, which
+//! would wait for B's command, which waits for A's return, which would wait for A's command.
 //!
 //! This file has the loop of the task. `request` builds a request, `delivery` sends it until it has a final answer, and
 //! `answers` applies that answer.
