@@ -1,7 +1,8 @@
 //! Giving leases: the leader gives them to nodes, and each node gives them to its clients.
 //!
-//! A [lease](super) lets its holder answer reads from memory. In return, the holder must confirm that it has *heard*
-//! each entry: that it has dropped the answers that the entry *touches* (may outdate). Changes wait for that.
+//! A [lease](super) lets its holder answer reads from memory. In return, the holder must drop the cached answers that
+//! each new log entry *touches* (may outdate), and confirm that. The holder has then *heard* the entry. A change
+//! becomes visible only when each holder has heard its entry, or has lost its lease.
 //!
 //! No lease may outlast the right of its giver to answer reads. So a node's lease ends within the leader's
 //! [*trust*](super::trust), the time in which no other leader can be elected. A client's lease ends within the lease or
@@ -151,7 +152,8 @@ impl LeaseTable {
         let wanted_end = promise.until.min(arrived + LEASE_TIME);
         let until = self.holders.renew(holder, heard, log_end, wanted_end, arrived);
         let micros = until.saturating_duration_since(arrived).as_micros() as u64;
-        // A new holder must apply the entry `first` before it answers anything.
+        // Entries up to `log_end` may have become visible without waiting for a new holder. So such a holder must apply
+        // them before it answers anything.
         LeaseAnswer { term: promise.id.term, first: log_end, micros }
     }
 }

@@ -1,8 +1,8 @@
 //! Warns if this node's disk hangs or falls far behind. If the node leads, it also transfers leadership.
 //!
-//! A leader with such a disk goes on committing entries, because the followers alone are a majority. But it would keep
-//! all unwritten entries in memory, and would count as healthy. This check has a task of its own, because the task for
-//! the other upkeep of the disk (`storage::housekeeping`) hangs when the disk does.
+//! A leader with such a disk goes on committing entries, because the followers alone are a majority. But if it stayed
+//! the leader, it would keep all unwritten entries in memory, and would count as healthy. This check has a task of its
+//! own, because the task for the other upkeep of the disk (`storage::housekeeping`) hangs when the disk does.
 
 use super::proposals::PROPOSED_BYTES_MAX;
 use crate::base::syncs::HUNG_TIME;
@@ -51,9 +51,9 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
 /// The node that should lead in place of this one, if a transfer would help.
 ///
 /// A new leader answers no read before it has been elected and has committed an entry. This node helps with neither,
-/// because its disk stores no vote and no entry. So a majority must be *able*: these nodes respond, have space, and
-/// have stored more entries than this disk. Without such a majority, changes wait under any leader. This node then goes
-/// on leading, because it can at least answer reads.
+/// because its disk stores no vote and no entry. So the other nodes alone must provide a majority that is *able*: these
+/// nodes respond, have space, and have stored more entries than this disk. Without such a majority, changes wait under
+/// any leader. This node then goes on leading, because it can at least answer reads.
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable_here = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();

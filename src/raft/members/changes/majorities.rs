@@ -4,8 +4,9 @@
 //!
 //! * A majority must respond, and be able to store entries. For example, if one of three voters is down, no other one
 //!   may be removed: the two remaining voters could commit nothing.
-//! * Witnesses vote, but free old bodies. So the data nodes must outnumber the witnesses, and a majority of the voters
-//!   must have the bodies that witnesses have freed, or be able to get them.
+//! * *Witnesses* vote, but free old *bodies*, which are the file data in log entries. So the *data nodes*, which keep
+//!   the bodies, must outnumber the witnesses, and a majority of the voters must have the bodies that witnesses have
+//!   freed, or be able to get them.
 //!
 //! In each check, the parameter `voters` is the future voters, whereas `self.voters` is the present ones. `what`
 //! describes the change for the text of a refusal, as in "removing node 3".

@@ -7,11 +7,12 @@
 //!
 //! This module refuses unsafe changes before openraft is asked. For example, one of three voters is down, and the
 //! operator removes another one. openraft would begin that change, but finishing it needs both remaining voters, and
-//! one of them is down. No other entry could be committed either until the failed node is back. To prevent that, a
-//! member counts as alive only if it has responded since the change was requested.
+//! one of them is down. No other entry could be committed either until the failed node is back. So the removal is
+//! refused. A member that has only just failed must not mislead this check, so a member counts as alive only if it has
+//! responded since the change was requested.
 //!
-//! Witnesses add a second rule. They vote, but free old bodies. Every majority must contain a node that has those
-//! bodies, so the data nodes must remain a majority of the voters.
+//! A second rule concerns *witnesses*, voters that free older file data. Every majority must contain a *data node*,
+//! which keeps that data, so the data nodes must remain a majority of the voters.
 //!
 //! Decision: the membership itself records what each learner is to become, its *target role*, and every leader acts on
 //! that. So `join` need not wait until the new node has caught up, and a change of leaders does not matter. If a leader

@@ -1,9 +1,9 @@
 //! How the [scrub](super) repairs the damage that it has found in a *pass*, one reading of all that this node stores.
 //!
 //! An entry consists of a header, a command and a body. Purging an entry removes the first two, but the body stays
-//! while a file refers to it. So a peer may have the whole entry, or only its body, and a repair asks for them in this
-//! order. If neither helps, this node purges the entry too. A damaged Raft snapshot is built again from the state in
-//! memory. Whatever replaces a damaged part is verified too.
+//! while a file refers to it. So a repair first asks the peers for the whole entry, and then for its body alone. If
+//! neither helps, this node purges the entry too, which gets rid of a damaged header or command. A damaged Raft
+//! snapshot is built again from the state in memory. Whatever replaces a damaged part is verified too.
 
 use super::findings::{is_needed, verify_snapshot};
 use super::pass::Pass;

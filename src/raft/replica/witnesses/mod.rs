@@ -1,21 +1,23 @@
-//! Witnesses: voters with the log and the state, which keep a body only until enough data nodes have it.
+//! Witnesses: voters that need little disk space, because they keep file data only until enough other nodes have it.
 //!
-//! In this folder, a snapshot is always a Raft snapshot, and a body is *live* while a file refers to it.
+//! File data is stored in the *bodies* of log entries, and a body is *live* while a file refers to it. A *data node*
+//! keeps all live bodies. A witness has the log and the state too, but frees all bodies up to a log index, the
+//! *horizon*.
 //!
-//! A witness frees all bodies up to a log index, the *horizon*, and treats later bodies as every node does. A data node
-//! *covers* the entries up to its newest snapshot. One rule keeps every live body on a majority of the disks: **the
-//! data nodes that cover the horizon are a majority of the voters.** The leader checks the rule when it raises the
-//! horizon and when it changes the voters, and does only one of these at a time.
+//! A data node *covers* the entries up to its newest snapshot, which in this folder always means a Raft snapshot. One
+//! rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of the
+//! voters.** The leader checks the rule when it raises the horizon and when it changes the voters, and does only one of
+//! these at a time.
 //!
 //! For example, the snapshots of two data nodes are at the entries 900 and 700, and the third voter is a witness. A
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
-//! Entries that a data node has only in its log are not enough. After a restart, that node may not know that they are
-//! committed, and may have to fetch their bodies again.
+//! A data node does not cover the entries that it has only in its log. After a restart, that node may not know that
+//! they are committed, and may have to fetch their bodies again.
 //!
-//! The leader finds out the [`coverage`] of the data nodes, and raises the [`horizon`]. This file starts the
-//! tasks, and has those of a witness itself.
+//! The leader finds out the [`coverage`] of the data nodes, and raises the [`horizon`]. This file starts the tasks, and
+//! contains the two that only a witness needs.
 //!
 //! A witness must be able to lead: after the loss of one data node, the witness may have entries that the remaining
 //! data node lacks.
@@ -78,6 +80,8 @@ impl Replica {
     ///
     /// Raising the horizon and sending it are separate tasks. The entry that raises it may wait for a witness whose
     /// disk is full, and that witness must still be told the current horizon, so that it frees space.
+    ///
+    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again.
     #[inline(never)]
     pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

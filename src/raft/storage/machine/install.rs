@@ -50,7 +50,8 @@ impl Machine {
         }
         self.state = state;
         self.meta = meta.clone();
-        // If this node becomes the leader, it needs the last stamp to ask the voters how long the cluster was down.
+        // Publish the cluster time of the new state. If this node becomes the leader, it needs that time to ask the
+        // voters how long the cluster was down.
         self.publish_loaded_stamp();
         // Only now does the published state refer to the new bodies, so other tasks may free unused bodies again.
         drop(space);
@@ -91,10 +92,10 @@ impl Machine {
 
     /// Before a peer's Raft snapshot is installed, record durably that all applied entries are committed.
     ///
-    /// The log knows only the entries up to its recorded commit index to be right. When it is purged for a peer's Raft
-    /// snapshot, it may remove all later entries with their bodies ([`keelfs_log::Log::purge`]). The recorded index
-    /// can lag behind the applied one, also after a power failure. The log would then remove bodies of applied entries,
-    /// which the peer's state may need, and which the install has not fetched.
+    /// Otherwise the install could lose bodies of applied entries, which the peer's state may need, and which the
+    /// install has not fetched. The purge for a peer's Raft snapshot may remove all entries after the log's recorded
+    /// commit index, with their bodies ([`keelfs_log::Log::purge`]). And that recorded index can lag behind the applied
+    /// one, also after a power failure.
     async fn save_applied_as_committed(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
