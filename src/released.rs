@@ -1,4 +1,4 @@
-//! Released paths of items that now belong to other modules.
+//! Earlier import paths of items that now belong to other modules, kept for programs that use the library.
 
 pub mod volume {
     pub use crate::protocol::{KIND_FIRST, fuzz_message};

@@ -33,7 +33,8 @@ pub const LINKS_WITH_QUOTAS_MAX: u32 = 1000;
 
 // Commands
 
-/// Largest body of one entry, in bytes. This is also the most that one write request carries.
+/// Largest *body* of one log entry, in bytes: the file data that accompanies the entry's command. This is also the most
+/// that one write request carries.
 pub const BODY_BYTES_MAX: usize = 1 << 20;
 /// Largest encoded command without its body, in bytes. It must hold the largest attribute value with its name.
 pub const COMMAND_BYTES_MAX: usize = 256 * 1024;
@@ -54,8 +55,9 @@ pub const SESSION_LABEL_BYTES_MAX: usize = 255;
 pub const SCOPE_PATH_BYTES_MAX: usize = 1024;
 /// Longest name of a member, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 255;
-/// Highest number of names of ephemeral inodes that the end of a session removes in its own entry. An inode counts with
-/// its link count. The session's other ephemeral inodes expire afterwards, each by an entry of its own.
+/// *Ephemeral* inodes are removed when their session ends. The entry that ends the session removes at most so many of
+/// their names; an inode counts with its link count. The remaining inodes expire afterwards, each by an entry of its
+/// own.
 pub const EPHEMERAL_NAMES_AT_ONCE_MAX: u32 = 1000;
 /// Highest number of extents that one `copy_file_range` copies. A longer copy is cut short, and the caller continues
 /// it. Extents take memory on every node. Without this limit, each copy of a file to its own end would double that
@@ -89,9 +91,9 @@ pub const OBJECTS_MAX: usize = 8192;
 /// Highest number of a file's names among the dependencies of an answer about that file. If the file has further names,
 /// the answer depends on their directories instead, because an entry that touches a name also touches its directory.
 ///
-/// The number must not be below 16. Mounts of earlier releases let the kernel cache an answer that has at most 16
-/// dependencies, and assume that no directory stands for a name in it. That holds, because a directory is listed only
-/// in addition to 16 names.
+/// The number must not be below 16, because mounts of earlier releases must never let the kernel cache an answer in
+/// which a directory stands for a name. They let it cache only answers with at most 16 dependencies. An answer with
+/// such a directory also lists 16 names, so it has more than 16 dependencies, and they do not let the kernel cache it.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
 /// Highest number of directories that stand for a file's further names. If a file has names in more directories, mounts
 /// cache no answers about the file.
@@ -121,7 +123,8 @@ pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_
 pub const DELEGATIONS_MAX: usize = 32;
 /// Highest number of inodes that are delegated to one mount, including the directories above them.
 pub const DELEGATED_INODES_MAX: usize = 16_384;
-/// Highest number of inodes that a mount asks to borrow in one log entry, and of its queued changes in one log entry.
+/// Highest number of inodes whose delegation a mount requests in one log entry, and of its queued changes in one log
+/// entry.
 pub const QUEUED_ITEMS_MAX: usize = 256;
 /// Highest number of changes that a mount with write-behind has not made durable yet.
 pub const QUEUE_CHANGES_MAX: usize = 8192;
@@ -136,7 +139,8 @@ pub const LOSS_PATH_BYTES_MAX: usize = 512;
 /// Highest number of expired sessions of mounts for which the cluster still keeps the replies to commands. From these
 /// replies, a mount that returns learns which of its commands were executed.
 pub const ENDED_SESSIONS_MAX: usize = 256;
-/// The cluster remembers so many programs that mounts have fenced or restarted.
+/// The cluster remembers so many programs that mounts have restarted or *fenced*: a mount refuses the changes of a
+/// program that has lost a lock or queued changes.
 pub const INCIDENTS_MAX: usize = 256;
 /// One report of a mount has at most so many fenced programs, and as many restarted ones.
 pub const REPORTED_PROGRAMS_MAX: usize = 64;
@@ -232,8 +236,8 @@ pub const SNAPSHOT_AFTER_BYTES: u64 = 128 << 20;
 /// requests are waiting.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// Highest number of views that a node keeps for backups at the same time. Each view takes memory for what has changed
-/// since its index.
+/// Highest number of *views* that a node keeps at the same time. A view is the state as of one log entry, from which a
+/// backup reads. It takes memory for what has changed since that entry.
 pub const VIEWS_MAX: usize = 8;
 /// How long a node keeps a view after its last use, in seconds.
 pub const VIEW_IDLE_SECONDS: u64 = 60;

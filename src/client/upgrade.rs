@@ -1,5 +1,6 @@
-//! Explains an `Unsupported` error. A cluster gets a new feature only when all its nodes run a release that has it, so
-//! the error should name the nodes to upgrade, or the hold of the format.
+//! Explains an `Unsupported` error. A cluster gets a new feature only when all its nodes run a release that has it, and
+//! the cluster has then raised the *format* of its state. So the error should name the nodes to upgrade, or say that
+//! the format is *held*: the owner has forbidden the cluster to raise it.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};

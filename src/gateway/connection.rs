@@ -1,13 +1,13 @@
-//! One client connection: bytes in, responses out in the order of the requests. Every wait has a deadline.
+//! Serves one connection of the gateway for cs733, a text protocol for files: reads the requests, and answers them in
+//! order. Every wait has a deadline.
 //!
 //! An idle client uses a socket and a task. Buffers are allocated when bytes arrive, and freed after the last response.
 //!
 //! Large contents are limited by a memory [budget](super::budget) that all connections share. A connection waits for a
 //! *permit* from that budget before it receives or sends such a content.
 //!
-//! A client that stalls must not keep a permit that others need. So each wait for the socket in a large transfer races
-//! against [`Budget::used_up`], which checks the budget every few seconds, and not before the first few have passed.
-//! If the wait has lasted that long and the budget is used up, the connection is ended.
+//! A client that stalls must not keep a permit that others need. So the connection is ended if a wait for the socket in
+//! a large transfer has lasted some seconds, and the budget is used up. [`Budget::used_up`] detects that.
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;

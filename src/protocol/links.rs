@@ -100,6 +100,9 @@ impl Links {
     }
 
     /// Send one encoded request, and wait for the response with its body.
+    ///
+    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again. The
+    /// same goes for `send`.
     #[inline(never)]
     pub fn call(
         &self,
