@@ -99,8 +99,9 @@ impl State {
     /// A piece must be a file that this session has created, and that has never had a name under which another client
     /// could write to it. Adding or removing a name changes the ctime, so the ctime must still equal the birth time.
     ///
-    /// This check also confines scoped certificates. Pieces lie in no directory, so without the check, a client could
-    /// read an orphan from outside its directory by passing the orphan as a piece.
+    /// This check also confines a client whose certificate is limited to one directory. Pieces lie in no directory, so
+    /// the limit cannot be checked for them. Without this check, the client could read a deleted file from outside its
+    /// directory by passing that file as a piece.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
@@ -211,8 +212,8 @@ impl State {
         let mut floors: BTreeMap<_, _> =
             changed.into_iter().filter(has_new_version).map(|ino| (ino, self.version_of(ino))).collect();
 
-        // An inode that has taken the name of another inode must also exceed the version of that inode. If the first
-        // rule has given it no floor, its own version before the transaction counts as well.
+        // An inode that has taken the name of another inode must exceed the version of that inode, and also its own
+        // version before the transaction.
         for at in steps.iter().filter_map(Step::target) {
             if let Some(replaced) = self.ino_at(at)
                 && let Some(successor) = after.ino_at(at)

@@ -348,11 +348,11 @@ pub enum Command {
     Rewrite(Rewrite),
 
     // --- since format 13
-    /// Mark the session of this request as that of a mount. If a mount is silent for longer than its session's
-    /// lifetime, the session may live on while no other client needs what it holds, such as a lock.
+    /// Mark the session of this request as that of a mount. Such a session may outlive its lifetime when the mount is
+    /// silent, as long as no other client needs what the session holds, such as a lock.
     RegisterMount(MountProfile),
-    /// A mount reports the programs that have lost a lock or changes: all that are fenced now, and those that the mount
-    /// has restarted since its last report.
+    /// A mount reports the programs that have lost a lock or changes. `fenced` lists all programs whose calls the mount
+    /// now refuses for that reason. `restarted` lists the programs that the mount has restarted since its last report.
     ReportPrograms {
         fenced: Vec<HitProgram>,
         restarted: Vec<HitProgram>,
@@ -403,8 +403,10 @@ pub struct Queued {
 pub enum QueuedStep {
     /// Begin a delegation, or add inodes to it.
     Grant(Grant),
-    /// Execute these changes. The body of the entry contains their bodies, one after the other. The changes give a new
-    /// version to at most one file, because that version is the entry's index, and no two files may share a version.
+    /// Execute these changes. The body of the entry contains their bodies, one after the other.
+    ///
+    /// The changes may give a new version to only one file. A new version is the index of the entry, and no two files
+    /// may share a version.
     Changes(Vec<Change>),
     /// End the delegation.
     Return,

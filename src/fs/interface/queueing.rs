@@ -1,9 +1,9 @@
 //! Which commands a client that writes behind may queue, and what it must know about them.
 //!
-//! A client with write-behind *borrows* inodes: it gets a delegation for them. It then queues its commands on these
-//! inodes, and reports success to the program before the cluster has executed them. So it may queue only commands whose
-//! result it can predict. For example, it can queue a `Write` to a borrowed file, but not a request that waits for a
-//! lock.
+//! A client with write-behind gets a *delegation*: the sole right to change some inodes. It then queues its commands on
+//! these inodes, and reports success to the program before the cluster has executed them. So it may queue only commands
+//! whose result it can predict. For example, it can queue a `Write` to a delegated file, but not a request that waits
+//! for a lock.
 //!
 //! The client and the cluster both decide by [`Command::queueing`]. No property has a default, so each new command
 //! needs a decision.
@@ -50,11 +50,12 @@ pub(crate) enum Exception<'a> {
     /// A rename is not queued if a directory is at this name. The client does not know all directories above the
     /// target, so it could not tell whether the directory would be moved into itself.
     Directory(&'a Location),
-    /// A link is not queued if this file would get more names than a borrowed file may have.
+    /// A link is not queued if this file would get more names than a delegated file may have.
     ManyNames(Ino),
-    /// A client with a scoped certificate does not queue the creation of a file without a name, because it could not
-    /// read that file later. A node checks the scope by a file's path. For a file without a path, the node relies on
-    /// its own record of the files that the client has used, and a queued creation does not enter that record.
+    /// A client whose certificate is limited to one directory does not queue the creation of a file without a name,
+    /// because it could not read that file later. Such a file has no path that shows it to be within the directory. So
+    /// a node allows access only if the node has seen the client use the file, and a queued creation does not count as
+    /// a use.
     ScopedCertificate,
 }
 

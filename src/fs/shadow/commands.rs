@@ -1,8 +1,9 @@
 //! Executing a command on the shadow, so that a mount with write-behind can reply before the cluster has the command.
 //!
-//! Such a mount borrows inodes from the cluster, and queues its changes of them. Its [shadow](super) is a state with
-//! only the borrowed inodes, on which the mount runs the real state machine. The cluster also reserves a range of inode
-//! numbers for the mount (`numbers`), from which the shadow numbers the inodes that it creates.
+//! The cluster delegates some inodes to such a mount, which then queues its changes of them. The mount's
+//! [shadow](super) is a state with only the delegated inodes, on which the mount runs the real state machine. The
+//! cluster also reserves a range of inode numbers for the mount (`numbers`), from which the shadow numbers the inodes
+//! that it creates.
 //!
 //! The mount first calls [`Shadow::plan`]. For example, the plan for creating `/a/f` may say that the shadow lacks
 //! `/a`, and does not know what is at the name `f`. The mount fetches both, and asks again. Once the plan is
@@ -51,8 +52,9 @@ impl Shadow {
     /// Whether the command may be queued once the shadow has all that it uses.
     fn may_queue(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
-        // A node checks the scope of a certificate by a file's path. A file without a name has no path, so the node
-        // permits access only if it has seen the client use the file. The node would not see a queued creation.
+        // If the certificate is limited to one directory, a file without a name must not be created through the queue.
+        // Such a file has no path, so a node permits access only if it has seen the client use the file, and the node
+        // would not see a queued creation.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
         // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
         // execute a command that may need more than that space.
@@ -112,8 +114,9 @@ impl Shadow {
     /// Update what the shadow keeps beside its state, after a command has succeeded. `made` is the inode that the
     /// command has created.
     fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
-        // The shadow may have only some dentries of a directory, so a missing dentry does not prove that a name is
-        // free. But the command may have removed a name, which the shadow must then know to be free.
+        // Record that the shadow knows what is at these names now. The shadow may have only some dentries of a
+        // directory, so it would otherwise take a name that the command has removed for an unknown name, and not for a
+        // free one.
         for (parent, name) in names_in(command) {
             self.mark_name_known(parent, name);
         }

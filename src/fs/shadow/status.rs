@@ -1,8 +1,9 @@
-//! What a node tells a mount with write-behind about its delegation.
+//! What a node tells a mount with write-behind about its *delegation*: the inodes that the mount, their *holder*, may
+//! change without asking the cluster.
 //!
-//! For example, a mount asks to borrow `/a` by a *grant*, the log entry that adds inodes to its delegation. The mount
-//! is then the *holder* of `/a`. The node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`. From such
-//! images the mount builds its [shadow](super), the copy of the state on which it executes its changes.
+//! For example, a mount wants to change `/a`. It sends a *grant*, a log entry that adds `/a` to its delegation. The
+//! node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`: a copy of its metadata. From such images
+//! the mount builds its [shadow](super), the partial copy of the state on which it executes its changes.
 
 use crate::state::State;
 use crate::state::inode::Inode;
@@ -41,7 +42,7 @@ pub struct DelegationStatus {
     pub(super) wall: Timestamp,
     /// The unused inode numbers that the cluster has reserved for the inodes that the session creates.
     pub(super) numbers: Range<u64>,
-    /// A borrowed inode has a quota, or is below one.
+    /// A delegated inode has a quota, or is below one.
     pub(super) has_quotas: bool,
     /// The holder has a scoped certificate.
     pub(super) is_scoped: bool,

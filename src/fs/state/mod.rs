@@ -134,13 +134,16 @@ pub struct State {
     pub(super) quotas: HashedMap<Ino, Quota>,
     /// How long a session may be silent, in nanoseconds, for the sessions that have chosen a lifetime. Since format 7.
     pub(super) lifetimes: HashedMap<SessionId, u64>,
-    /// Which sessions have borrowed which inodes, for write-behind. Since format 9.
+    /// Which inodes are delegated to which sessions. Such a session belongs to a mount with write-behind, which changes
+    /// these inodes locally, and sends the changes later. Since format 9.
     pub(super) delegations: Delegations,
     /// The snapshots of the tree, and their schedules. Since format 10.
     pub(super) snapshots: Snapshots<State>,
-    /// A restore leaves a live file in place if its restored copy has the same *fingerprint*, a hash of the extents
-    /// ([`State::data_fingerprint`]). Defragmentation replaces extents but not the content. So each defragmented file
-    /// has a *correction* here, a number that is added to the hash to keep the fingerprint as it was. Since format 12.
+    /// For each defragmented file, a number that keeps its *fingerprint* ([`State::data_fingerprint`]) as it was.
+    ///
+    /// The fingerprint is a hash of the file's extents plus this number. A restore compares fingerprints, to leave a
+    /// live file in place if its restored copy has the same data. Defragmentation replaces the extents, so without the
+    /// correction, the file would look changed. Since format 12.
     pub(super) corrections: HashedMap<Ino, u128>,
     /// The records that help mounts through outages. Since format 13.
     pub(super) outages: Outages,

@@ -1,5 +1,8 @@
-//! How the tree of a snapshot is *exported*, which means stored in a Raft snapshot: as its differences from the next
-//! newer tree. That is the tree of the following snapshot, or the live tree.
+//! Stores the snapshots that users take of the tree compactly, when the whole state is *exported* to a file as a Raft
+//! snapshot.
+//!
+//! The export has the live tree in full. Each snapshot's tree is stored only as its differences from the next newer
+//! tree: that of the following snapshot, or the live tree.
 //!
 //! For example, one file was deleted since the newest snapshot. The export of that snapshot contains only the inode,
 //! the dentry and the extents of the file, and the old inode of its directory. An import clones the live tree and
@@ -21,7 +24,8 @@ pub enum Older {
     Extent((Ino, u64), Option<Extent>),
     Xattr((Ino, Bytes), Option<Bytes>),
     Quota(Ino, Option<Quota>),
-    /// An item of `State::corrections`, which keep the fingerprints of defragmented files. Since format 12.
+    /// An item of `State::corrections`: a number that hides a defragmentation from the hash of a file's extents. Since
+    /// format 12.
     Correction(Ino, Option<u128>),
 }
 
@@ -49,14 +53,13 @@ impl State {
         let quotas = self.quotas.verified_diff(&newer.quotas);
         let corrections = self.corrections.verified_diff(&newer.corrections);
 
-        // The import also maintains an index of each directory's names by *cookie*, their position in the directory.
-        // After two directories have exchanged their entries, cookie 1 of a directory can belong to `a` in this tree,
-        // and to `b` in the newer tree. In the order of the names, the import would then:
+        // All differing dentries are removed before any is added, because the import also maintains an index of each
+        // directory's names by *cookie*, their position in the directory. After two directories have exchanged their
+        // entries, cookie 1 of a directory can belong to `a` in this tree, and to `b` in the newer tree. If the
+        // differences came in the order of the names, the import would:
         //
         // 1. add `a`, and let cookie 1 point to it;
         // 2. remove `b`, and delete cookie 1 from the index, so that listings would lack `a`.
-        //
-        // Therefore all differing dentries are removed before any is added.
         let removed_dentries = dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None)));
         let added_dentries =
             dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old))));
@@ -71,8 +74,8 @@ impl State {
             .chain(corrections.map(|(ino, old, _)| Older::Correction(*ino, old.copied())))
     }
 
-    /// Apply one difference to the tree of a snapshot. Such a tree has only the indexes that are derived from dentries
-    /// and extents. So these two go through functions that update the indexes, and the other maps are set directly.
+    /// Apply one difference to the tree of a snapshot. Dentries and extents go through functions that also update the
+    /// indexes derived from them. A snapshot's tree has no other indexes, so the other maps are set directly.
     pub(super) fn put_older(&mut self, item: Older) {
         match item {
             Older::Inode(ino, inode) => self.inodes.set(ino, inode),

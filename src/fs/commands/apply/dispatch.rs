@@ -14,10 +14,11 @@ use crate::{Command, Outcome, Refusal, Reply};
 impl State {
     /// Execute a command. Two steps follow if it succeeds:
     ///
-    /// * In a folder for temporary files with the word `unchanged`, a file expires some time after its last change. So
-    ///   each such file that the command has changed gets a later deadline.
-    /// * Some kinds of command *imply* an event for `keelfs watch`, as `SetXattr` implies a change of attributes. That
-    ///   event is recorded here. Other events are recorded by the methods of the commands.
+    /// * Some temporary files expire a fixed time after their last change, because their folder has a setting such as
+    ///   `1h unchanged`. Each such file that the command has changed gets a later deadline.
+    /// * For some kinds of command, the event for `keelfs watch` follows from the kind alone: `SetXattr` always means a
+    ///   change of attributes. Such an *implied* event is recorded here. The methods of the other commands record their
+    ///   events themselves.
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
         // The inodes are looked up first, because the command may change the names by which they are found.
         let renewable = self.renewable_by(command);

@@ -1,9 +1,12 @@
-//! Examining a *window*, a mebibyte of a file: what would a *rewrite* of its extents into one new body gain?
+//! Decides whether a part of a file is worth defragmenting, and which of its data to copy.
 //!
-//! The extents are grouped by their bodies. Each group gets a [`Tally`] of its bytes, of the disk space that its
-//! rewrite would save, and of the *joins*: adjacent extents that would become one. For example, a group is the last 4
-//! KiB in use of a body of 1 MiB. Its rewrite copies 4 KiB, and saves the *dead* rest of the body. [`choose`] then
-//! picks the groups to rewrite.
+//! Each write stores its data as one *body* in the log, and a file consists of *extents* that refer to ranges of
+//! bodies. A *rewrite* copies some extents into one new body. A file is examined in *windows* of one mebibyte.
+//!
+//! A rewrite can gain in two ways. It can save disk space: if only 4 KiB of a body of 1 MiB are still in use, copying
+//! them frees the whole body. And it can *join* adjacent extents into one. So the extents of a window are grouped by
+//! their bodies, and each group gets a [`Tally`] of its bytes, its saved space and its joins. [`choose`] then picks the
+//! groups to rewrite.
 
 use super::rules::{Choice, FileActivity, Tally, choose};
 use super::window::{WINDOW_BYTES, Window, commands, copied};

@@ -1,5 +1,6 @@
-//! Which inodes lie within the directory of a scoped certificate ("the directory"), and their numbers in the whole
-//! tree.
+//! Confines a client to one directory. A *scoped certificate* can name a directory ("the directory" below), which its
+//! client sees as the root. This file checks each inode number that the client sends, and translates it to the number
+//! in the whole tree.
 //!
 //! For example, the directory is `/tenants/a`, which is inode 50. If the client sends [`Ino::ROOT`], that number
 //! becomes 50. The number of `/tenants/a/f` stays as it is, and the number of `/tenants/b` is refused.
@@ -7,10 +8,10 @@
 //! Three cases need a decision:
 //!
 //! * An inode with several names lies within the directory if one of its names does.
-//! * An orphan has no name, so the client may use it only if the client has used it while it had a name within the
-//!   directory ([`HasUsed`]). But since that use, the file may have been moved out, written by somebody else, and
-//!   deleted there. So unless the orphan's last name is known to have been within the directory, the client must also
-//!   have seen the orphan's present content before.
+//! * An *orphan*, a file that is deleted but still open, has no name. The client may use it only if the client has
+//!   already used it while it had a name within the directory ([`HasUsed`]). Unless its last name is known to have been
+//!   within the directory, the client must also have seen its present content before. Otherwise the client could read
+//!   what somebody wrote after moving the file out.
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
 //!
