@@ -55,8 +55,8 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// The major and minor device number of the mount, from the table of mounts. `at.device` cannot replace this field:
-    /// it is `None` for a mount in another mount namespace, so that this process does not unmount it.
+    /// The major and minor device number of the mount, from the table of mounts. Unlike `at.device`, this is also set
+    /// for a mount in another mount namespace. There, `at.device` is `None`, which keeps this process from unmounting.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The open `/dev/fuse`, which delivers the kernel's requests; `None` after the mount is served or has ended.
@@ -238,9 +238,9 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
 
-    // The mount cannot safely make the kernel drop a cached name: one notification for that locks the directory, and
-    // the other unmounts file systems (docs/kernel.md). So another client's change of such a name waits until the name
-    // has expired in the kernel.
+    // Another client's change of a name that the kernel has cached must wait until the name has expired there. The
+    // mount cannot safely make the kernel drop the name. FUSE has two notifications for that, but the first locks the
+    // directory, and the second unmounts file systems (docs/kernel.md).
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));

@@ -8,8 +8,8 @@
 //! * A lost lock concerns the process that took the lock, and the processes that it has started since. A caller's
 //!   [lineage](lineage::Lineage), the list of its ancestors, shows whether the caller is one of these processes.
 //! * Lost changes concern a whole [program](program::Program): the processes with one *SID*, and their helpers, such as
-//!   the command of a `sudo`. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session"
-//!   always means the mount's session with the cluster.
+//!   the command of a `sudo`. The SID is the id that setsid(2) assigns and children inherit. It is not called a session
+//!   here, because in this crate that word means the mount's session with the cluster.
 //!
 //! **A caller that `/proc` does not show counts as affected by every loss.** Callers in other pid namespaces are an
 //! exception. The kernel gives them all the id 0, so the mount can tell them from every visible process, but not from

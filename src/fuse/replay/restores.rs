@@ -25,8 +25,8 @@ use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
 use std::collections::HashMap;
 
-/// At this many remembered restores, all are forgotten. A restore whose last event was lost would otherwise be
-/// remembered for ever.
+/// The most restores that are remembered. At this limit, all are forgotten. Without the limit, a restore whose last
+/// event was lost would be remembered for ever.
 const RESTORES_MAX: usize = 4096;
 
 /// The restores in progress.

@@ -34,8 +34,8 @@ impl Respond for EntryReply {
 
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |attributes_time| reply.entry_with_ttls(&attributes_time, &name_time, &attr, GENERATION);
-        // `query` has returned the attributes. They may be cached only while its answer stays valid in the proxy's
-        // cache.
+        // `query` is the query whose answer had these attributes. The kernel may cache them only while that answer
+        // stays valid in the mount's own cache.
         match query {
             Some(query) => mounted.send_with_cache_time(&query, &Reported { attributes, caller }, send),
             // An entry without a query has attributes that the kernel may not cache.

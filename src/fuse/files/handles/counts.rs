@@ -1,10 +1,13 @@
-//! Keeps the counts of an inode's opens and lookups, and tells the proxy when the inode's use begins and ends.
+//! Tells the proxy, the mount's client of the cluster, which inodes are *in use* on this mount. The cluster keeps an
+//! *orphan*, an inode without names, until each mount has reported it as unused.
 //!
-//! The cluster keeps an *orphan*, an inode without names, until the proxy of each mount has reported it as unused. An
-//! open inode is *in use*. So is a working directory, but of that the mount sees only that the kernel *knows* the
-//! inode: from a reply that returns the inode, a *lookup*, until the kernel sends `forget`. The kernel also knows
-//! inodes that it has merely cached. So lookups count as a use only [if the kernel will forget an unused inode](super):
-//! since Linux 6.18 on the mount's request, and on any kernel if the inode's last name was removed through this mount.
+//! An open inode is in use. A working directory is in use too, but the mount cannot see that. It sees only that the
+//! kernel *knows* the inode: from a reply that returns the inode, a *lookup*, until the kernel sends `forget`. The
+//! kernel also knows inodes that it has merely cached, and counting those would keep deleted files for a long time. So
+//! a lookup counts as a use only [if the kernel will promptly forget the inode](super) once it is unused:
+//!
+//! * Since Linux 6.18, the kernel forgets unused inodes on the mount's request.
+//! * Any kernel forgets an unused inode whose last name was removed through this mount.
 
 use super::records::{Handles, References};
 use keelfs_fs::Ino;

@@ -1,9 +1,11 @@
-//! Whether the kernel has accepted the attributes in a reply, and whether it may cache them.
+//! Makes sure that the kernel gets the new attributes of an inode, and decides when the kernel may cache them.
 //!
-//! The kernel keeps a *copy* of each inode's attributes. A *notification*, which the mount sends without a request, can
-//! raise the size in the copy. But for a new mode, owner or link count, or a smaller size, the kernel *needs* a reply.
-//! A reply is *in flight* until its thread, the *caller*, runs again. And the kernel [discards](super) the reply if
-//! anything else has updated the copy since the request began:
+//! The kernel keeps a *copy* of each inode's attributes. The mount can raise the size in the copy by a *notification*,
+//! a message without a request. But only a reply can bring a new mode, owner or link count, or a smaller size. We say
+//! that the kernel *needs* such a reply.
+//!
+//! A reply can fail to update the copy. It is *in flight* until the thread that has asked, the *caller*, runs again. If
+//! anything else has updated the copy since the request began, the kernel then [discards](super) the reply:
 //!
 //! 1. Another machine changes the mode of a file from 644 to 600.
 //! 2. Thread A asks for the attributes, and the mount replies with 600.
@@ -35,13 +37,15 @@ impl KernelInode {
         self.size.upper_bound = self.size.upper_bound.max(self.newest_size());
 
         if !self.needs_reply() {
-            // A discard can at worst leave too small a size in the copy, which the lower bound covers.
+            // If the kernel discards this reply, its copy can at worst keep too small a size. `expect_acceptance`
+            // allows for that in `size.lower_bound`, the smallest size that the copy may have.
             self.expect_acceptance(caller);
             return None;
         }
 
-        // The delay may not save this reply, because its request has already begun. But it saves the reply to the
-        // caller's next request, which begins after the notifications and writes that are in flight now.
+        // Delay the reply until the notifications and writes in flight are processed. The kernel may still discard this
+        // reply, because its request began before that. But the caller's next request begins afterwards, so they cannot
+        // make the kernel discard the next reply.
         let delay_until = self.replies.invalidating.until(caller);
         self.protect_needed_reply(caller, delay_until.unwrap_or(self.now));
 
@@ -121,8 +125,9 @@ impl KernelInode {
     /// Record that the kernel may cache the attributes, under a lease that ends at this time.
     pub fn record_grant(&mut self, lease_end: Instant) {
         self.caching.granted_until = Some(lease_end);
-        // Before the mount raises the size, it must wait for the threads that may be reading cached pages. It usually
-        // learns of them from their requests for the attributes. Now any thread can read without such a request.
+        // Record that any thread may be reading cached pages from now on. Before the mount raises the size, it must
+        // wait for such readers. It usually learns of them from their requests for the attributes, but with cached
+        // attributes they send none.
         self.pages.readers.note(UNKNOWN_THREAD, self.now);
     }
 

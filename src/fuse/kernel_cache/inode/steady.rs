@@ -33,7 +33,8 @@ impl KernelInode {
         if !self.caching.kernel_has_inode {
             return false;
         }
-        // The kernel never discards an *unconditional* reply, as to `chmod`, which could bring older attributes back.
+        // An older reply may still overwrite the copy, if it is of a kind that the kernel never discards: an
+        // *unconditional* reply, such as that to `chmod`.
         if self.awaits_unconditional(caller) {
             return false;
         }
@@ -75,10 +76,12 @@ impl KernelInode {
 
     /// Adjust the steadiness to a write of this mount, after which the kernel itself raises its size to `end`.
     ///
-    /// The newest attributes usually include the write already, and its growth has lowered the steadiness to
-    /// [`Steadiness::Grown`]. If `end` is the newest size, the kernel now catches up, so the attributes are steady
-    /// again. But `end` can also lie beyond the newest size: for an append, the kernel computes `end` from the size in
-    /// its copy, and another mount may have truncated the file. The kernel's size is then too large.
+    /// There are two cases:
+    ///
+    /// * `end` is the newest size, which usually includes the write already. That growth has lowered the steadiness to
+    ///   [`Steadiness::Grown`]. The kernel now catches up, so the attributes are steady again.
+    /// * `end` lies beyond the newest size, so the kernel's size becomes too large. For an append, the kernel computes
+    ///   `end` from the size in its copy, and another mount may have truncated the file.
     pub fn adjust_steadiness_to_write(&mut self, end: u64) {
         let size = self.newest_size();
         if end > size {

@@ -2,8 +2,9 @@
 //! about that open file. So the mount keeps a few facts about the open in the handle's high bits, and needs no table
 //! for them. The low bits count the opens.
 //!
-//! Two more bits are defined where they are used: bit 62 marks the handle of the [replay process](crate::replay), and
-//! bit 60 is [`UNCHECKED`](crate::operations::waiting::UNCHECKED).
+//! Two more bits are defined where they are used. Bit 62 marks the handle of the [replay process](crate::replay). Bit
+//! 60, [`UNCHECKED`](crate::operations::waiting::UNCHECKED), marks a directory whose permissions must be checked again
+//! before it is listed.
 
 /// This bit of a handle means that the kernel reads through its page cache. If the handle can write, its writes go
 /// through that cache too.

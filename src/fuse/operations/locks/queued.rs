@@ -3,10 +3,10 @@
 //! The wait has no deadline. It ends with the grant or with a signal to the caller. If both happen at once, the caller
 //! may keep the lock, as POSIX allows.
 //!
-//! The mount learns of the grant by asking for the request's status. The cluster tells locks apart only by their
-//! *owner*, and all threads of a process are one owner of `fcntl` locks. It reports `Held` if the owner no longer waits
-//! for the range, and holds it in any mode. That alone does not prove a grant, because the *cancel* that the mount
-//! sends after a signal ends the waits of all threads of the owner for that range:
+//! The mount learns of the grant by asking for the request's status, but the status `Held` alone does not prove a
+//! grant. The cluster tells locks apart only by their *owner*, and all threads of a process are one owner of `fcntl`
+//! locks. So `Held` only means that the owner no longer waits for the range, and holds it in some mode. And the
+//! *cancel* that the mount sends after a signal ends the waits of all the owner's threads for that range. For example:
 //!
 //! 1. A process holds a shared lock. Its threads A and B both wait for an exclusive lock on the same range.
 //! 2. A gets a signal, and its cancel removes both waits.
@@ -16,7 +16,8 @@
 //! must check the lock.
 //!
 //! The index file of an SQLite or LMDB database is a special case. The mount [*claims*](crate::locks::claims) such a
-//! file by a lock of its own, and then keeps its programs' locks and waits itself, without telling the cluster.
+//! file: it takes one lock of its own in the cluster. The locks and waits of its programs on a claimed file exist only
+//! in the mount's memory.
 
 use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, POLL_PAUSE, SIGNAL_INTERVAL};
 use crate::abi::waiting::Signal;

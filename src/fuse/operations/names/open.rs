@@ -51,9 +51,9 @@ impl Call {
     /// first, so that the cluster cannot delete the inode after the mount has found that it exists.
     async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
-        // The link count is not checked, so a file that has lost its name since the kernel's lookup is opened too.
-        // ESTALE would make the kernel resolve the path again, but only once. An open of a file that others keep
-        // replacing could then fail.
+        // The link count is not checked, so a file that has lost its name since the kernel's lookup is opened too. If
+        // the mount returned ESTALE instead, the kernel would resolve the path again, but only once. An open of a file
+        // that others keep replacing could then fail.
         let attributes = match flags & libc::O_TRUNC {
             0 => self.attributes(ino).await?,
             _ => {

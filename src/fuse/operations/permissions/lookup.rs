@@ -22,7 +22,8 @@ impl Call {
     /// gets no recheck.
     ///
     /// The mount must not simply check all lookups. overlayfs repeats lookups in its layers without the kernel's check,
-    /// and with the id of a user who may have no access to the layer. A check by the mount would refuse those lookups.
+    /// and with the id of a user who may have no access to the layer. If the mount checked those lookups, it would
+    /// wrongly refuse them.
     pub fn require_lookup_check_if_permissions_changed(&self, inode: &Attributes) {
         if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
             return;
@@ -36,9 +37,11 @@ impl Call {
     }
 
     /// Check the permission to search this directory, if the kernel may have checked it with old attributes. That is so
-    /// in two cases. While the majority was lost, the caller may have got the last known attributes, and is then marked
-    /// as [*unchecked*](crate::operations::waiting). Or a recheck is due, by
-    /// [`Call::require_lookup_check_if_permissions_changed`].
+    /// in two cases:
+    ///
+    /// * While the cluster had no majority, the mount gave the caller the last known attributes, and marked the caller
+    ///   as [*unchecked*](crate::operations::waiting).
+    /// * [`Call::require_lookup_check_if_permissions_changed`] has recorded that a recheck is due.
     ///
     /// The mark or the due recheck is removed only after the check has passed. If the lookup of a name in the kernel's
     /// cache fails, Linux 6.1 repeats the lookup without a new check (`fuse_dentry_revalidate`), and the repetition

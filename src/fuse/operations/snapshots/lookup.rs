@@ -3,9 +3,10 @@
 //! The mount [makes up](super) a directory `.snapshots` in each directory: `docs/.snapshots/monday/report` is the file
 //! `docs/report` in the snapshot `monday`. The inodes outside of snapshots are *live*.
 //!
-//! The kernel knows `.snapshots` and all that is in it by made-up numbers, each the hash of an [`Alias`]. An alias has
-//! two parts: the cluster's inode `ino`, and the live directory whose `.snapshots` was entered, here `docs`. For
-//! `.snapshots` itself, `ino` is that live directory too.
+//! The kernel knows `.snapshots` and all that is in it by made-up inode numbers. Each number is the hash of an
+//! [`Alias`], which has two parts: the cluster's inode `ino`, here that of `report` in the snapshot, and the live
+//! directory whose `.snapshots` was entered, here `docs`. In the alias of `docs/.snapshots` itself, both parts are
+//! `docs`.
 
 use super::attributes::{for_kernel, is_hidden};
 use crate::callers::intent;
@@ -45,8 +46,9 @@ impl Call {
         is_allowed && !self.mounted.replay.is_replay(self.tid)
     }
 
-    /// If only the owner may open `.snapshots`, it is useless to other users. In a `directory` that these users may
-    /// write to, the made-up entry would even keep them from creating a real one of that name.
+    /// Whether to hide the made-up `.snapshots` from this caller, because it would be useless and could do harm. It is
+    /// useless if only the owner may open it, and the caller is another user. If other users may write to `directory`,
+    /// it would also keep them from creating a real entry of that name.
     fn is_snapshots_entry_in_the_way(&self, directory: &Attributes) -> bool {
         let is_owner_or_root = self.credentials.uid == directory.uid || self.credentials.uid == 0;
         let is_useless = self.mounted.options.snapshots == SnapshotAccess::Owner && !is_owner_or_root;
@@ -80,8 +82,9 @@ impl Call {
         }
         // The inode is reached through the same `.snapshots` as its parent.
         let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
-        // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` permits that by having a
-        // query. For an alias the cache time is fixed, so any query will do, even one that was not run above.
+        // Attributes never change in a snapshot, so the kernel may cache them. The reply allows caching only if the
+        // `Entry` has a query, from which it normally computes the cache time. An alias has a fixed cache time, so it
+        // does not matter whether this query was really run.
         Ok(Entry { query: Some(query), ..entry })
     }
 

@@ -32,12 +32,12 @@ pub struct Follower {
     pub(super) process: Option<ReplayProcess>,
     /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
     pub(super) restores: Restores,
-    /// Events that must wait. Each reports that another mount has closed an executable file which is open on this
-    /// mount.
+    /// Postponed events. Each reports that another mount has closed an executable file which is open on this mount. The
+    /// event is replayed once the file is closed here too.
     ///
-    /// Replaying a close takes an open for writing, which would keep programs from executing the file. So the replay
-    /// process opens a *placeholder* instead, a made-up inode at the same name. But the kernel then drops the real
-    /// file's name, and the open file would appear as deleted. So the event waits until the file is closed here too.
+    /// Neither way to replay it earlier would work. Opening the file for writing, in order to close it, would keep
+    /// programs from executing it. And opening a *placeholder*, a made-up inode at the same name, would make the kernel
+    /// drop the real file's name, so that the open file would appear as deleted.
     pub(super) deferred: HashMap<Ino, Event>,
     /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
     /// call could unmount such a file system. Reading them takes too long to do it for each event.
