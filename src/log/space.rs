@@ -1,10 +1,12 @@
 //! Disk space: how much is free, and the reserve that keeps a node usable when the disk is full.
 //!
-//! A user who deletes files on a full disk needs space first: the deletion is a log entry, and an election needs votes.
-//! So the log holds a *reserve* of *spares*: files of the size of a segment, whose blocks are allocated, so that no
-//! other program can take them. Each new segment is made from a spare, and [`Log::replenish`](super::Log::replenish)
-//! creates new spares while the disk has space. The file of a segment that is no longer needed can be *recycled* as a
-//! spare too.
+//! Even deleting files on a full disk needs space first: the deletion is a log entry, and an election must store votes.
+//! So the log sets space aside, the *reserve*.
+//!
+//! The log is stored in files of a fixed size, the *segments*. The reserve consists of *spares*: files of the same
+//! size, whose blocks are allocated, so that no other program can take them. Each new segment is made from a spare, and
+//! [`Log::replenish`](super::Log::replenish) creates new spares while the disk has space. A segment that is no longer
+//! needed can be *recycled* as a spare too.
 //!
 //! Other files of the log may use the reserve too: a Raft snapshot, and the copy that recovery keeps of an interrupted
 //! write. If writing such a file finds the disk full, the log deletes a spare and tries again. It never deletes the

@@ -7,8 +7,9 @@
 //! A damaged record is never changed. The copy is appended to the log: a body alone as an *import*, and a whole entry
 //! that is still in the Raft log as a Repair record, which takes the place of the damaged record.
 //!
-//! An import has no command, so an entry of the Raft log needs its own record too, and then has two records. A *purged*
-//! entry, which has left the Raft log, needs only its body. So it has one record: the import, or else the original.
+//! An import contains only the body, and not the entry's command. So while the entry is in the Raft log, its index can
+//! have two records: the entry's own, and the import. A *purged* entry, which has left the Raft log, needs only its
+//! body, and has one record: the import, or else the original.
 //!
 //! A copy is accepted only if it matches what this node still knows: the id of the entry, its lengths, and its
 //! checksums. The checksums are in the *head* at the start of the damaged record, so they count only if that is intact.

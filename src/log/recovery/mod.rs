@@ -5,10 +5,13 @@
 //! data that the node has promised to keep. For example, entry 42 does not verify. If a later record says that the
 //! segment was synced beyond entry 42, it is corruption. Otherwise it is a torn write.
 //!
-//! All segments but the last are *sealed*: they were completely durable before the next one was created, and end with a
-//! Seal record, which has a *row* for each of their entries. So recovery reads only their Seal records. In the last
-//! segment it reads the headers of all records. Each header says how far the segment was synced when that record was
-//! written. The largest of these offsets is the *proven offset*: the segment was certainly durable up to there.
+//! The log is a series of files, the *segments*. All but the last are *sealed*: they were completely durable before the
+//! next one was created. A sealed segment ends with a table of contents, the Seal record, which has a *row* for each
+//! entry. Recovery reads only that record.
+//!
+//! In the last segment, recovery reads the headers of all records. Each header says how far the segment was synced when
+//! that record was written. The largest of these offsets is the *proven offset*: the segment was certainly durable up
+//! to there.
 //!
 //! * After the proven offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and
 //!   logs a warning.
@@ -24,10 +27,9 @@
 //! nothing is cut off and the node does not start. That part may have held acknowledged records, and also the later
 //! headers that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
 //!
-//! Intact records after the proven offset may exist only in the page cache, but the node will treat them as durable. A
-//! sync alone would not make them so. The previous process may have ended because a sync failed, and the kernel has
-//! then marked the pages clean, so another sync would succeed without writing them. Recovery therefore writes these
-//! records again, and then syncs them. Cost: the last records are written twice.
+//! Recovery writes the intact records after the proven offset again, and then syncs them. They may exist only in the
+//! page cache, but the node will treat them as durable. A sync alone would not be enough: if the previous process ended
+//! because a sync failed, the kernel has marked the pages clean, and another sync would succeed without writing them.
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
 //! to separate crashes from corruption.
