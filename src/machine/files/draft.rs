@@ -63,13 +63,13 @@ impl Draft {
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
-        // The draft must not miss a change of the old file's metadata, such as a `chmod` by another program. That takes
-        // three steps, in this order:
+        // The draft must not miss a change of the old file's metadata, such as a `chmod` by another program. So
+        // `replace-if` is set before that metadata is read:
         //
-        // 1. The cluster gets the draft's last write. A mount with write-behind may still have that write in its queue,
-        //    but sends the queue when `replace-if` is set.
-        // 2. This function reads the old file's metadata, which includes each change from before step 1.
-        // 3. The cluster refuses the rename if the old file has had any change after the write of step 1.
+        // 1. Setting `replace-if` makes a mount with write-behind send its queue. So the cluster now has the draft's
+        //    last write.
+        // 2. A change from before that write is in the metadata that this function reads below.
+        // 3. A change after that write makes the cluster refuse the rename.
         set(&file, "keelfs.replace-if", &version.to_string())?;
 
         let info = info_of(old)?;

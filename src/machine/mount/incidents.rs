@@ -1,9 +1,9 @@
 //! Tells the cluster which programs on this machine are broken because they have lost a lock, changes or their mount.
 //! So `keelfs status` can name them on any machine.
 //!
-//! The facts have two sources. The mount knows which programs it has fenced. Its *restart loop*, the thread that
-//! restarts containers and services, knows which containers and services it has restarted, and which do not work yet. A
-//! report has two lists:
+//! The facts have two sources. The mount knows which programs it has *fenced*: it refuses their calls because of such a
+//! loss. And its *restart loop*, a thread, knows which containers and services it has restarted, and which do not work
+//! yet. A report has two lists:
 //!
 //! * The *affected* programs are fenced or do not work now. This list replaces that of the former report.
 //! * The *restarted* programs add to those of earlier reports. Up to [`INCIDENTS_MAX`] of them stay queued here until

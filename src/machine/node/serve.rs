@@ -81,8 +81,8 @@ pub fn run_node(
         notify::ready();
     }
     // The local directory under the mount was made inaccessible, so that programs never write to the local disk in
-    // place of the tree (see `mount::guard`). A removed node will not mount there again, and makes the directory
-    // accessible. Any other node only logs that its mount stays.
+    // place of the tree (see `mount::guard`). If the node was removed from its cluster, it will not mount there again,
+    // so the directory is made accessible. Otherwise the mount stays, which is only logged.
     if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }

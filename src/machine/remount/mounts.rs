@@ -231,7 +231,7 @@ impl Mounts {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
             // The node comes first, because its restart is urgent. If the process of the old mount has ended with an
-            // error, the node will soon mount again by itself, with its old options unless it has restarted.
+            // error, a node that is not restarted will soon mount again by itself, and with its old options.
             let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
             failures.extend(mounted.err());
         }

@@ -33,8 +33,9 @@ const VPNS: &str = "\
 
 /// Writes all drop-ins to the generator's output directory.
 pub fn generate(directory: &Path) -> ExitResult {
-    // A VPN must stop after the shutdown unit, so it is ordered before that unit. An order before the node or a mount
-    // could form a cycle with the VPN's own dependencies. This order cannot, because nothing starts after that unit.
+    // A VPN must stop after the shutdown unit, so it is ordered before that unit. Ordering the VPN before the node or a
+    // mount instead could form a cycle with the VPN's own dependencies. The shutdown unit cannot be part of a cycle,
+    // because nothing starts after it.
     for vpn in VPNS.split(' ') {
         add(directory, &format!("{vpn}.service"), &format!("[Unit]\nBefore={SHUTDOWN_UNIT}\n"))?;
     }
@@ -48,9 +49,9 @@ pub fn generate(directory: &Path) -> ExitResult {
         add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
     }
 
-    // The users of the mount are the units listed in `/etc/keelfs/containers`. On a machine that was set up for
-    // containers, so are the services that Podman generates from its own files, the quadlets, if they name a mount
-    // point.
+    // Two kinds of units use the mount. The first are listed in `/etc/keelfs/containers`. The second count only on a
+    // machine that was set up for containers: the services that Podman generates from its *quadlet* files, if the file
+    // names a mount point.
     let mut users = containers::units();
     if containers::are_chosen() {
         let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
@@ -90,10 +91,10 @@ fn drop_in_of_mount(line: &FstabLine) -> String {
     let options = line.options.replace('%', "%%");
     let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
     if line.is_bind() {
-        // The source of a bind mount may be in the node's mount, so the bind mount should start after the node. But by
-        // default, systemd orders a bind mount before local-fs.target, and the node starts after that target. The two
-        // orders would form a cycle. So only a line with `_netdev` or `nofail`, which lift that default, is ordered
-        // after the node. The drop-in adds `_netdev`, so that a line with only `nofail` is a network mount too.
+        // A bind mount should start after the node, because its source may be in the node's mount. But that order is
+        // possible only if the line has `_netdev` or `nofail`. Without them, systemd orders the bind mount before
+        // local-fs.target, and the node starts after that target, so the orders would form a cycle. The drop-in adds
+        // `_netdev`, so that a line with only `nofail` is a network mount too.
         if line.has("_netdev") || line.has("nofail") {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }

@@ -1,16 +1,19 @@
-//! The *guard*: the process between `keelfs lock`, the *holder* of the lock, and the user's *command*. The guard ends
-//! when all processes of the command have ended. It kills them if the holder dies, or has not renewed the lock by its
-//! deadline.
+//! Ensures that the *command* of `keelfs lock` runs only while the lock is held.
 //!
-//! For example, the command is a shell script that starts a program in the background, and ends. The program is now an
-//! *orphan*, a process whose parent has ended, and may still use what the lock protects. The guard is a subreaper, so
-//! orphans become its children. It finds them in any process group or process session, and waits for them. The
-//! exception is a *daemon*, an orphan that has detached on purpose: the guard neither waits for it nor kills it.
+//! `keelfs lock`, the *holder* of the lock, starts a second process, the *guard*, which starts the command. The guard
+//! ends when all processes of the command have ended. It kills them if the holder dies, or has not renewed the lock by
+//! its deadline.
 //!
-//! The command's *first process* is the one that the guard starts, here the shell. Its exit code is that of the
-//! command. A daemon is recognized by its *sid*, the id of its process session, which differs from the guard's. But if
-//! a signal has ended a process, its orphans have not detached on purpose. So after a signal, the guard *keeps* the
-//! sids of the command's processes, and an orphan with a kept sid is no daemon.
+//! For example, the command is a shell script that starts a program in the background, and ends. The shell is the
+//! command's *first process*, whose exit code is that of the command. The program is now an *orphan*, a process whose
+//! parent has ended, and may still use what the lock protects. The guard is a subreaper, so orphans become its
+//! children, and it waits for them.
+//!
+//! The exception is a *daemon*, an orphan that has detached on purpose: the guard neither waits for it nor kills it. A
+//! daemon is recognized by its session id (*sid*, see setsid(2)), which differs from the guard's. But a process with
+//! another sid also becomes an orphan if a signal ends its parent, and has then not detached on purpose. So after a
+//! signal, the guard remembers (*keeps*) the sids of the command's processes, and an orphan with a kept sid is no
+//! daemon.
 //!
 //! | file | contents |
 //! |---|---|
@@ -88,8 +91,8 @@ impl Guard {
     fn run(mut self, deadline: &Deadline) -> i32 {
         let mut looked_for_daemons = Instant::now();
         loop {
-            // Wait for one signal, and then handle the other pending ones without waiting.
-            // Wake up at the deadline. Once the killing has begun, a passed deadline would make this loop spin.
+            // Wait for one signal, and then handle the other pending ones without waiting. The wait ends at the
+            // deadline, unless the killing has begun: a passed deadline would otherwise make this loop spin.
             let mut pause = if self.is_killing { PAUSE } else { PAUSE.min(deadline.time_left()) };
             while let Some(signal) = next_signal(pause) {
                 self.handle_signal(&signal);

@@ -92,9 +92,9 @@ impl Retries<'_> {
         // After a boot without a clock battery, a good certificate can seem expired or not valid yet, until the clock
         // is set. So an error about a certificate's dates counts as temporary.
         //
-        // There is one exception. A certificate that seems expired usually is, and a user at a terminal must learn of
-        // that at once. The code assumes such a user if the parent waits until the last attempt, and the time limit is
-        // short.
+        // There is one exception. A certificate that seems expired has usually really expired, and a user at a terminal
+        // must learn of that at once. The code assumes such a user if the parent waits until the last attempt, and the
+        // time limit is short.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
         let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);

@@ -1,9 +1,11 @@
-//! Asks systemd about the units that use the mount, and decides why those that do not run are down.
+//! Finds the systemd units that use the mount, and decides for each one that is down whether keelfs may start it.
 //!
-//! Such a unit is a *subject*. If it has failed for lack of the mount, the mount starts it again, but if its owner has
-//! stopped it, it must stay down. The *history* of a subject is what earlier checks have seen and done, and its
-//! *policy* says whether keelfs may start it. A *job* is a unit that is meant to run only once, and a *daemon* is one
-//! that is meant to keep running. The [parent module](super) has the other steps of the search for subjects.
+//! A unit that has failed for lack of the mount should be started again. A unit that its owner has stopped must stay
+//! down. And a *job*, a unit that is meant to run only once, must not be repeated.
+//!
+//! The result for each unit is a `Subject`, which has the unit's state, and a *policy* that says whether keelfs may
+//! start the unit. The *history* of a subject is what earlier checks have seen and done. The [parent module](super) has
+//! the other steps of the search for subjects.
 
 use super::known::Discovery;
 use crate::machine::error::ExitResult;
@@ -14,8 +16,8 @@ use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
 use std::collections::BTreeSet;
 
 impl Discovery<'_> {
-    /// So far, `subjects` has only those units that have processes. This sets their policy, and adds the units that do
-    /// not run. If such a unit has left processes, and so is in `subjects` already, its entry is replaced.
+    /// Complete `subjects`, which so far has only those units that have processes: set their policy, and add the units
+    /// that do not run. A unit that does not run may have left processes behind. Its subject is then replaced.
     pub(super) fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
         if !manager::has_systemd() {
             return Ok(());
@@ -36,8 +38,9 @@ impl Discovery<'_> {
             }
 
             let state = self.state_of_unit(&unit, &key, has_any_failed)?;
-            // Starting a job also starts the units that it requires. That must not repeat a job that has failed:
-            // neither this one, nor a required one. A daemon, in contrast, is started even if it requires such a job.
+            // Starting a job also starts the units that it requires. So a job is not started if it has failed itself,
+            // or requires a job that has failed. A unit that is meant to keep running is started even if it requires
+            // such a job.
             if state == SubjectState::Failed && unit.is_job {
                 let failed = units::failed_with_required(&unit.name)?;
                 if failed.iter().any(|other| other.is_job) {
