@@ -25,13 +25,14 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        // The leader refuses a try as late if the cluster time that the try names is too old. A command that does no
-        // harm if it is late names no time, and so is never refused.
+        // A command that is delayed on its way must usually not be executed any more. So each try carries the newest
+        // cluster time that this client has heard, and the leader refuses the try if that time is too old. A command
+        // that does no harm if it is late carries no time, and so is never refused as late.
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let build_request = |wait_ms| {
             let submit = Submit { request: request.clone(), wait_ms };
             let heard = if is_harmless { None } else { self.heard_time() };
-            // This pair is a `Call`. It is sent as `TimelySubmit` if it has a time, and otherwise as `Submit`.
+            // The pair is sent as the request `TimelySubmit` if it has a time, and otherwise as `Submit`.
             (submit, heard)
         };
         let Answered { response, uncertain, .. } =
@@ -179,8 +180,8 @@ fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
     freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
-/// A call fails with `Unknown` if a try may have been executed, and with `NoMajority` if nothing was changed. For a
-/// request that changes nothing, the latter is always true, so this turns `Unknown` into `NoMajority`.
+/// Turn `Unknown` into `NoMajority`, for a request that changes nothing. `Unknown` means that a try may have changed
+/// something, and `NoMajority` that nothing was changed. For such a request, the latter is always true.
 pub(super) fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }

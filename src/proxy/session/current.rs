@@ -91,8 +91,8 @@ impl CurrentSession {
     /// Tell the cluster that this session belongs to a mount, so that the session outlasts a longer silence. Does
     /// nothing if the proxy is no mount, or if the session is registered already.
     ///
-    /// A cluster refuses the command until its upgrade is complete. So the task that keeps the session alive calls this
-    /// again after each `KeepAlive`.
+    /// While some nodes run an earlier release, the cluster may refuse the command. So the task that keeps the session
+    /// alive calls this again after each `KeepAlive`.
     pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
         let Some(profile) = self.mount.get() else { return };
         if session.is_registered.load(Relaxed) {
@@ -106,9 +106,9 @@ impl CurrentSession {
         let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
         session.is_registered.store(has_succeeded, Relaxed);
 
-        // Dropping `sequence` instead would record that this command may still arrive. Lock commands then wait until
-        // the cluster would refuse the command, because a late unlock could release a newer lock. A late registration
-        // does no such harm, so complete the number even if the outcome is unknown.
+        // Mark the sequence number as complete, even if the outcome is unknown, because a late registration does no
+        // harm. If `sequence` were only dropped, the session would record that this command may still arrive. Its lock
+        // commands would then wait until that is no longer possible, as they must after an unlock that may arrive late.
         sequence.complete();
     }
 

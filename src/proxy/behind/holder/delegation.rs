@@ -1,11 +1,11 @@
-//! One delegation: its shadow, and how long the shadow may be used.
+//! One *delegation*: the right of a client with write-behind to change some inodes without asking the cluster.
 //!
-//! A *grant* delegates inodes to a client with write-behind, until the client's *return* gives them all back. Meanwhile
-//! the client executes commands on its copies of these inodes, the *shadow*, and queues the changes. Another client
-//! that needs one of the inodes *recalls* the delegation, which asks for the return.
+//! The client executes commands on its own copies of these inodes, the *shadow*, and queues the changes for the
+//! cluster. The delegation begins with a log entry, the *grant*, and ends with another, the *return*. If another client
+//! needs one of the inodes, it *recalls* the delegation, which asks for the return.
 //!
-//! The cluster ends the delegation of a client that stays silent, and that client may not learn of it. So the shadow is
-//! valid only for a short time, which each *status*, the cluster's response to queued entries, extends.
+//! The cluster also ends the delegation of a client that stays silent, and that client may not learn of it. So the
+//! shadow is valid only for a short time. Each *status*, the cluster's response to queued entries, extends that time.
 
 use crate::behind::clock::LeaderClock;
 use keelfs_base::timing::DELEGATION_HOLD_TIME;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 pub struct Delegation {
     /// The log index of the first grant.
     pub id: LogIndex,
-    /// The borrowed inodes, with all queued changes applied.
+    /// The delegated inodes, with all queued changes applied.
     pub shadow: Shadow,
     pub(super) phase: Phase,
     pub(super) is_recalled: bool,
@@ -30,11 +30,11 @@ pub struct Delegation {
     pub(super) valid_until: Duration,
     /// An estimate of the leader's wall clock, from which queued changes get their times.
     pub(super) clock: LeaderClock,
-    /// The upper limit for the times that are taken from `clock`.
+    /// The upper limit for the times that are taken from `clock`. It keeps them from getting more than
+    /// `CLOCK_AHEAD_NS_MAX` ahead of the leader's real clock.
     ///
     /// The cluster moves its wall time forward to the time of each queued change, so that later changes get later
-    /// times. But it does not follow a time that is more than `CLOCK_AHEAD_NS_MAX` ahead of the leader's clock, and
-    /// before format 13 it refuses a change with such a time. This limit keeps the estimate below that point.
+    /// times. It would not follow a time that is further ahead, and before format 13 it would refuse the change.
     pub(super) time_max: Timestamp,
 }
 
@@ -43,7 +43,7 @@ pub struct Delegation {
 pub(super) enum Phase {
     /// The shadow executes commands and answers queries.
     InUse,
-    /// The shadow is no longer used, and the sender is to queue the return.
+    /// The shadow is no longer used. The *sender*, the task that sends the queue, has yet to queue the return.
     Ending,
     /// The return is queued or in flight.
     ReturnQueued,

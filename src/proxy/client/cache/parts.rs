@@ -1,13 +1,15 @@
 //! The [`Cache`], and the [`Lease`] under which its values are valid.
 //!
-//! A client may reuse the answers of a node while it has a *lease* from that node. During the lease, the node sends
-//! *invalidations*: the objects (inodes and names) that changes have *touched*. A change of another client completes
-//! only when this client has *confirmed* the invalidation. The node sends none for this client's *own changes*, which
-//! the cache handles itself.
+//! A client may reuse the answers of a node while it has a *lease* from that node.
 //!
-//! An invalidation removes no value. It only goes into the *record of touched objects*, against which a value is
-//! checked before each use. The *front end*, such as a mount, has caches of its own, and is told through callbacks. The
-//! [parent module](super) has an example.
+//! For example, another client writes to `/a`, which *touches* that inode. The node sends this client an
+//! *invalidation*, which lists the touched objects (inodes and names). The write completes only when this client has
+//! confirmed the invalidation. The node sends no invalidations for this client's *own changes*, which the cache handles
+//! itself.
+//!
+//! An invalidation removes no value. It only goes into a record of touched objects, against which a value is checked
+//! before each use. The *front end*, such as a mount, has caches of its own, and is told through callbacks. The [parent
+//! module](super) has more details.
 
 use super::values::{ANSWER_BYTES, Cached, Key, Weight};
 use crate::client::ahead::ReadAhead;
