@@ -5,11 +5,13 @@
 //! ([`lead_alone`]). A majority of the old members has never accepted that entry. That does no harm, because the new
 //! cluster has an id of its own, so that no process of the old cluster can take part.
 //!
-//! One case needs care. A node that installs the Raft snapshot of a peer first *imports* the bodies to which the Raft
-//! snapshot refers: it stores each body under the index of its entry, without the entry. For example, the log ends with
-//! entry 100, and the node had imported the body of entry 120 when it stopped. If the new cluster wrote an entry 120 of
-//! its own, two different bodies would have that index. So the new cluster skips these indexes, and begins with a Raft
-//! snapshot at entry 121.
+//! The new cluster may have to skip some log indexes, because the node may store a *body*, the file data of an entry,
+//! beyond the end of its log. That happens if the node stopped while installing a peer's Raft snapshot: an install
+//! first *imports* the bodies to which the Raft snapshot refers, each under the index of its entry.
+//!
+//! For example, the log ends with entry 100, and the node has imported the body of entry 120. If the new cluster wrote
+//! an entry 120 of its own, two different bodies would have that index. So the new cluster begins with a Raft snapshot
+//! at entry 121.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -147,9 +149,9 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
     // If there are imported bodies beyond the end of the log, the new cluster begins after the last of them.
     let mut imported_beyond_log = log.stored_bodies(last.index + 1, usize::MAX);
     if let Some(last_imported) = imported_beyond_log.pop() {
-        // `begin_with_snapshot` purges the log up to an entry that the log lacks. The log takes that for the install of
-        // a peer's Raft snapshot, and discards its uncommitted entries with their bodies. But the new cluster needs
-        // these bodies, so first mark all entries as committed. Saving the vote also makes that mark durable.
+        // First mark all entries as committed, or their bodies would be lost. `begin_with_snapshot` purges the log up
+        // to an entry that the log lacks. The log takes such a purge for the install of a peer's Raft snapshot, and
+        // discards its uncommitted entries with their bodies. Saving the vote also makes the mark durable.
         log.save_committed(Some(last));
         durable(|done| log.save_vote(vote, done)).await?;
         return begin_with_snapshot(log, EntryId { term, node: own, index: last_imported + 1 }, members).await;

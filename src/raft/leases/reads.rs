@@ -134,10 +134,10 @@ impl LeaseTable {
     fn last_maybe_visible(&self, permit: ReadPermit) -> u64 {
         match permit {
             ReadPermit::TrustedLeader => self.announced,
-            // A follower must assume that every entry that it has heard is visible. But `heard` can fall. While no
-            // client has a lease, all received entries count as heard, say up to entry 45. Once a client has a lease,
-            // an entry counts only if this node knows what it touches, say up to entry 43. The leader still relies on
-            // the report of entry 45, which `reported` remembers.
+            // A follower must assume that every entry that it has heard is visible. `reported` counts too, because
+            // `heard` can fall below an earlier report, on which the leader still relies. For example, while no client
+            // has a lease, all received entries count as heard, and entry 45 is reported. Once a client has a lease, an
+            // entry counts only if this node knows what it touches, so `heard` may fall to 43.
             ReadPermit::Lease { .. } => self.heard(Instant::now()).max(self.reported),
         }
     }

@@ -1,12 +1,15 @@
-//! The two tasks that send the messages of leases.
+//! The two tasks that send the messages of leases. A lease lets a follower answer reads without asking the leader.
 //!
-//! * On a follower that serves reads, [`Leases::keep_lease`] asks the leader for a lease, and renews it. Each request
-//!   is also a *report* of the last entry that the follower has heard. The leader waits for such reports before it
-//!   *announces* a committed entry, which means that all nodes may apply the entry.
-//! * On the leader, [`Leases::send_announcements`] tells the followers with a lease at once which entries are
-//!   announced, because reads on those followers wait for the entries.
+//! So that these answers are never stale, a new entry becomes visible in three steps:
 //!
-//! A follower has *heard* an entry when neither the follower nor its clients give answers that the entry outdates.
+//! 1. Each follower with a lease *hears* the entry: the follower and its clients stop giving answers that the entry
+//!    outdates.
+//! 2. The follower *reports* that to the leader.
+//! 3. When the entry is committed and all have reported it, the leader *announces* it: all nodes may now apply it.
+//!
+//! On a follower that serves reads, [`Leases::keep_lease`] asks the leader for a lease, and renews it. Each of its
+//! requests is also a report. On the leader, [`Leases::send_announcements`] tells the followers with a lease at once
+//! which entries are announced, because reads on those followers wait for the entries.
 //!
 //! To save messages, the follower's response to an append can *carry* a report ([`Leases::carried_report`]). So after
 //! new entries, the follower waits for such a response until the time `report_by`, and only then sends a separate
@@ -28,7 +31,8 @@ use tokio::time::{sleep, timeout};
 
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Added to the `run` that identifies a lease, when the lease is returned. Any other step but 0 would do.
+/// Each lease of this node has a number, its `run`. When a lease is returned, this is added to get the number of the
+/// next lease. Any value but 0 would do.
 const RUN_STEP: u64 = 1 << 32;
 
 /// What [`Leases::keep_lease`] does next.

@@ -103,9 +103,11 @@ impl Replica {
         }
     }
 
-    /// Leader only: the space for mounts with write-behind. Such a mount confirms a write to its program before sending
-    /// it, so the leader must promise space in advance. Unlike [`Replica::writable_bytes`], these bytes must fit on the
-    /// witnesses too, because a witness has to keep the bodies if a data node fails.
+    /// Leader only: the bytes that the leader can promise to mounts with write-behind. Such a mount confirms a write to
+    /// its program before sending it, so the space must be promised in advance.
+    ///
+    /// Unlike [`Replica::writable_bytes`], these bytes must also fit on the *witnesses*, the nodes that vote and
+    /// normally keep no data of files. A witness has to keep that data if another node fails.
     pub fn reservable_bytes(&self) -> u64 {
         // As in `writable_bytes`, the proposals that are not in the log yet are not subtracted.
         let bytes_in_flight = 0;

@@ -1,4 +1,5 @@
-//! Raft snapshots: the whole state at one log index, in one file. Snapshots of the tree do not occur in this file.
+//! Raft snapshots: the whole state at one log index, in one file. "Snapshot" here never means one that a user takes of
+//! the tree.
 //!
 //! The state is exported as a sequence of *items* of bounded size, and an [`Importer`] builds it from them again. So
 //! neither the file nor a transfer to another node needs the whole encoded state in memory.
@@ -36,7 +37,8 @@ pub struct Received {
     pub may_lack: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
-    /// The lock that a task needs to free unused bodies. The fetched bodies look unused until `state` is published.
+    /// Keeps other tasks from freeing unused bodies. Until `state` is published, the fetched bodies look unused, and
+    /// would otherwise be freed.
     pub space: OwnedMutexGuard<()>,
 }
 

@@ -43,7 +43,7 @@ impl AdmissionControl {
     /// Introduce this process to all members at once, again and again, until enough have admitted it, or one has
     /// rejected it.
     ///
-    /// Introductions that are still in progress are dropped on return. They must not be kept without being polled: each
+    /// Introductions that are still in progress are dropped on return. If they were kept without being polled, each
     /// would keep its place in the queue of its connection, and block all later requests.
     pub async fn ask_for_admission(&self, peers: &Peers, own: NodeId) -> AdmissionOutcome {
         let begun = Instant::now();

@@ -9,9 +9,9 @@
 //! check of a single member is not enough, because that member may lag behind, and lack the newest records. Waiting for
 //! a majority costs hardly any availability, because an election needs a majority anyway.
 //!
-//! A process may receive and acknowledge entries before that majority has admitted it. The leader that sends the
-//! entries has checked the process in the handshake, and the new entries that the process acknowledges are really on
-//! its disk.
+//! Unlike voting, receiving and acknowledging entries need not wait for that majority. That is safe: the leader that
+//! sends the entries has checked the process in the handshake, and the new entries that the process acknowledges are
+//! really on its disk.
 //!
 //! [`handshake`] checks other processes. [`introductions`] asks the members to admit this process, and [`majority`]
 //! decides when enough of them have done so.

@@ -1,10 +1,12 @@
-//! The *known damage*: the bodies that files need, and that were found damaged and have not been repaired.
+//! Remembers which data of files is damaged and not repaired, so that the node keeps warning about it.
 //!
-//! A *pass* of the [scrub](super) verifies all stored data, and shows each damaged part as a *finding* in the node's
-//! status. A restart or a new pass clears the findings, and the pass may take days to reach the same bodies again. So
-//! that the warning does not end meanwhile, the damage that a pass or a read has found is also kept in a list, whose
-//! indexes are saved on disk. For example, a read finds body 42 damaged, and no peer has a copy. After a restart, the
-//! node verifies body 42 again, and the warning continues.
+//! The [scrub](super) verifies all stored data in the background, and shows each damaged part as a *finding* in the
+//! node's status. A restart or a new pass of the scrub clears the findings, and the pass may take days to reach the
+//! same data again. So the damaged *bodies*, the file data of log entries, are also kept in a list: the *known damage*.
+//! Their log indexes are saved on disk.
+//!
+//! For example, a read finds body 42 damaged, and no peer has a copy. After a restart, the node verifies body 42 again,
+//! and the warning continues.
 
 use super::findings::{FINDINGS_MAX, finding_of};
 use super::handle::ScrubHandle;

@@ -1,9 +1,9 @@
-//! Reports the bodies that were missing when `keelfs recover` restarted the cluster ([`lost`]).
+//! Tells the user which files lack data after `keelfs recover` has restarted the cluster ([`lost`]).
 //!
-//! A recovery continues from one remaining node. If that node was still catching up, files may refer to bodies that it
-//! has never received. `keelfs recover` records on disk how many bodies are *lost* in this way, and the range of log
-//! indexes `within` which they lie. After each start, the node searches that range. The status then lists each lost
-//! body with the files that have data in it, until the user has deleted these files.
+//! A recovery continues from one remaining node. If that node was still catching up, files may refer to *bodies*, the
+//! file data of log entries, that it has never received. `keelfs recover` records on disk how many bodies are *lost* in
+//! this way, and the range of log indexes `within` which they lie. After each start, the node searches that range. The
+//! status then lists each lost body with the files that have data in it, until the user has deleted these files.
 
 use super::findings::{FINDINGS_MAX, files_of};
 use super::handle::{LostBodies, ScrubHandle};

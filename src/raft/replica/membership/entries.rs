@@ -29,23 +29,23 @@ impl Replica {
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
     ///
-    /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). But a
-    /// membership takes effect, and is shown to users, as soon as its entry is appended, although a later leader may
-    /// still discard the entry. So:
+    /// This function appends the joint membership itself, so that the new voters stand alone only after majorities of
+    /// both sets have committed that entry.
+    ///
+    /// Otherwise openraft would add or remove a single voter with one entry (its `next_membership`). A membership takes
+    /// effect, and is shown to users, as soon as its entry is appended, although a later leader may still discard the
+    /// entry. So with one entry:
     ///
     /// * A new node would show as a voter, and its setup could end, before a majority of the new voters has the log.
     /// * A node would show as removed, but would be a voter again if the entry were discarded.
-    ///
-    /// Therefore this function appends the joint membership itself. The new voters then stand alone only after
-    /// majorities of both sets have committed that entry.
     pub(super) async fn change_voters(
         &self,
         view: &MembershipView,
         voters: BTreeSet<NodeId>,
     ) -> Result<(), MemberError> {
-        // Witnesses free all bodies up to a log index, the *horizon*. So a majority of the new voters must be data
-        // nodes that have those bodies. `hold_horizon` waits for that, and returns a lock that keeps the horizon from
-        // rising until the change is complete.
+        // A witness votes, but keeps no file data from before a log index, the *horizon*. So a majority of the new
+        // voters must be other nodes, which have that data. `hold_horizon` waits until that is so, and returns a lock
+        // that keeps the horizon from rising until the change is complete.
         let has_witness = !voters.is_disjoint(&view.witnesses);
         let horizon_lock = if has_witness { Some(self.hold_horizon(&voters).await?) } else { None };
 

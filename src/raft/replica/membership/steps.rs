@@ -16,8 +16,9 @@ impl Replica {
     /// Leader only: make the next step that is due without a request: promote a learner that has caught up, or finish a
     /// joint consensus. Returns whether a step was made.
     pub async fn tend_members(&self) -> Result<bool, MemberError> {
-        // A *view* is the membership, with which members respond and how far they lag. `fresh_view` waits for new
-        // responses, which takes time. So first check whether anything is due by the responses within `silence_max`.
+        // A *view* says who the members are, which of them respond, and how far they lag. `fresh_view` waits for new
+        // responses, which takes time. So first check whether anything is due in a view that needs no wait: one that is
+        // built from the responses of the last `silence_max`.
         if self.leading().is_err() || self.view(self.silence_max).due().is_none() {
             return Ok(false);
         }

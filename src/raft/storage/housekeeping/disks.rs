@@ -21,7 +21,8 @@ impl Housekeeping {
     /// round, and gets that of this one.
     pub(super) fn measure_disk(&self, last: &mut LastRounds) {
         let is_full = self.parts.disks.is_full();
-        // Only a witness has a horizon, the index up to which it frees all bodies.
+        // A witness is a node that votes, but frees the data of files early. Only a witness has a *horizon*, the log
+        // index up to which it frees that data.
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (last.is_full, is_full) {
             (false, true) if is_witness => {
@@ -61,7 +62,8 @@ impl Housekeeping {
         let bytes_in_flight = 0;
         let is_requested_here = disks.decide(&voters, bytes_in_flight) == Decision::Transfer
             && disks.request_transfer() == TransferAttempt::Running;
-        // A proposal also counts the bytes in flight, so it may have requested a transfer although this round has not.
+        // The check before each proposal can request a transfer too. That check also counts the bytes in flight, so it
+        // may find the disk full although this round does not.
         let must_transfer = is_requested_here || disks.is_transferring();
         // The successor must be a voter that has responded within `SILENT_AFTER`, and has space.
         if must_transfer && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node)) {
@@ -75,8 +77,8 @@ impl Housekeeping {
     /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because
     /// reclaiming takes long, and the disk may become full meanwhile.
     ///
-    /// A thread of tokio's pool for blocking work ends when it has been idle for a while, and frequent checks in that
-    /// pool would prevent that. So only refilling uses the pool. The check opens no file, and runs on this thread.
+    /// Only the refilling runs in tokio's pool for blocking work. The check opens no file, and runs on this thread. If
+    /// the frequent checks used the pool, a thread of the pool would never be idle long enough to end.
     pub(super) async fn keep_refilling_reserve(&self) {
         let mut appended = self.parts.appended.subscribe();
         loop {
