@@ -2,9 +2,9 @@
 //!
 //! A backup takes many requests, and reads them all from one view, so that it saves the tree of one moment.
 //!
-//! A mount with write-behind, the *holder* of a delegation, queues its changes of the delegated inodes, so the state
-//! may lack them. A delegation that is in the way of a view is a *blocker*. The node *recalls* it: the holder then
-//! sends its queue, and gives the inodes back.
+//! A view must not lack changes that programs have already made. But a mount with write-behind can hold a *delegation*
+//! of some inodes, and queue its changes of them locally. So before the node keeps a view, it *recalls* each delegation
+//! that is in the way, each *blocker*. The holder then sends its queue, and gives the inodes back.
 
 use super::files::{content, content_query};
 use super::queries::answer;
@@ -19,7 +19,8 @@ impl Reader {
     /// Keep a linearizable state as a view for a backup, and return its index. `None`: the node has too many views.
     ///
     /// Nothing below `path` may be delegated in that state. Otherwise the view could lack a change that is still in the
-    /// holder's queue, but contain a later change of another client. Programs have never seen such a tree.
+    /// holder's queue, but contain a later change of another client. The backup would then have a tree that no program
+    /// has ever seen.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
         // A witness lacks the contents of most files, so it makes the client try another node.
         self.must_be_data_node()?;

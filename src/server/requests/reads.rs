@@ -7,7 +7,11 @@
 //! * From a *view*, the state at the log index `at`, which the node keeps for a client such as a backup.
 //!
 //! A node that lags, or has lost the leader, fails a read of the current state early, so that the client tries another
-//! node (`shorten_if_lagging`, `unless_leaderless`). The [parent module](super) explains `holder` and `wait_ms`.
+//! node (`shorten_if_lagging`, `unless_leaderless`).
+//!
+//! `wait_ms` is how long the client waits. A read normally waits until mounts with write-behind have returned the
+//! inodes that are delegated to them. `holder` is the reader's own session if it has such a delegation, for which the
+//! read must not wait. Otherwise `holder` is 0.
 
 use super::parts::{Server, respond};
 use super::waiting::within;

@@ -33,9 +33,9 @@ pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
 impl Server {
     /// Compute a value from this node's state, as fresh as requested.
     ///
-    /// A mount that holds a delegation may have changes that no node knows yet. So `blockers` returns the delegations
-    /// that must end first. `evaluate` returns the value and its *dependencies*, the objects (inodes and names) whose
-    /// change would outdate the value.
+    /// A mount with write-behind may have changed the inodes that are delegated to it, without any node knowing yet. So
+    /// `blockers` returns the delegations that must end first. `evaluate` returns the value and its *dependencies*, the
+    /// objects (inodes and names) whose change would outdate the value.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
