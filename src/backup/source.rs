@@ -25,7 +25,8 @@ const PAGE_ENTRIES: u32 = 1000;
 /// A tree that does not change.
 #[derive(Clone)]
 pub enum Source {
-    /// The client answers as of a view or a snapshot.
+    /// A client that reads the tree as it was at one moment: from a snapshot, or from a *view*, a state that a node
+    /// keeps for the time of the backup.
     Cluster(Client),
     /// The state and the log of a stopped node. Paths are resolved from the directory `root`.
     Disk { tree: Arc<StoredTree>, root: Ino },

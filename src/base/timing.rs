@@ -132,11 +132,12 @@ pub const ATTRIBUTE_SCHEDULING_TIME: Duration = Duration::from_millis(100);
 /// How long a mount remembers that the kernel may have cached an inode's attributes, so that a change invalidates them.
 /// This is far longer than the granted time, because the program's thread may run again very late.
 pub const ATTRIBUTE_RECORD_TIME: Duration = Duration::from_secs(2);
-/// The longest time for which a mount delays another client's change of a name, and the renewal of its own lease.
+/// The longest time for which a mount delays another client's change of a name. Meanwhile the mount does not renew its
+/// own lease either.
 ///
-/// A mount cannot safely make the kernel drop a cached name, so it waits until the name has expired. As for attributes,
-/// the kernel counts the cache time only from when the thread that has looked the name up runs again. Without this
-/// limit, one stalled thread would thus stall the change.
+/// A mount cannot safely make the kernel drop a cached name, so the change waits until the name has expired. But the
+/// kernel counts the cache time only from when the thread that has looked the name up runs again. Without this limit,
+/// one stalled thread would stall the change.
 pub const STALLED_THREAD_TIME: Duration = Duration::from_millis(50);
 
 /// The usable part of a mount's lease. That lease lies within the lease of the mount's node, so the margin for the
@@ -188,10 +189,14 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
 // Even the slowest renewal arrives before the session expires, or before an idle mount counts as silent.
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
 const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
-// An idle cluster commits so seldom that it seems to have breaks. When a mount falls silent, the cluster may stay idle
-// for `IDLE_SILENCE_MAX`, and the leader ticks every second only after that. So before it ends the mount's session, the
-// leader requires commits without a break only for `COURTESY_NS - IDLE_SILENCE_MAX`. A live mount renews within that
-// shorter time too: the time exceeds `IDLE_SILENCE_MAX` by more than a session's lifetime.
+// A live idle mount can renew its session before the leader ends it:
+//
+// 1. When an idle mount falls silent, the cluster may stay idle for `IDLE_SILENCE_MAX`. It commits so seldom then that
+//    this time looks like a break.
+// 2. So before it ends the session, the leader requires commits without a break only for the rest of the courtesy,
+//    `COURTESY_NS - IDLE_SILENCE_MAX`.
+// 3. A live idle mount renews within `IDLE_SILENCE_MAX`. The rest of the courtesy is longer than that, by more than a
+//    session's lifetime.
 const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing: a program that has lost a lock, or was killed, must make no later changes

@@ -130,8 +130,9 @@ impl RestoreOptions {
 }
 
 impl Client {
-    /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). It has all changes that have
-    /// completed on any mount. Only for root, with a certificate that is not scoped.
+    /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). The snapshot has all changes that
+    /// have completed on any mount. Only for root, with a certificate that is not *scoped* (limited to one directory,
+    /// or to reading).
     ///
     /// ```
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
@@ -260,11 +261,11 @@ impl Client {
         }
     }
 
-    /// The problem and advice, if an empty directory hides the snapshots.
+    /// A warning and advice for the user, if an empty directory named `.snapshots` hides the snapshots.
     ///
-    /// Mounts show the snapshots under the name `.snapshots`, unless the tree has a real entry of that name. A user can
-    /// create such an entry by accident: if a program changes `.snapshots`, as with `chmod`, the mount makes a real
-    /// directory in its place.
+    /// Mounts simulate a directory `.snapshots` that shows the snapshots, unless the tree has a real entry of that
+    /// name. A user can create a real one by accident: if a program changes the simulated directory, as with `chmod`,
+    /// the mount makes a real directory in its place.
     pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";

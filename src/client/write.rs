@@ -239,7 +239,8 @@ impl Client {
         };
 
         match written {
-            // Only a write through a hidden file gets here, because `put_at_once` looks up the version itself.
+            // The file was expected to be missing, but exists. The caller must get `VersionMismatch` for that.
+            // `put_at_once` converts the error itself, so only a write through a hidden file gets here.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && expected == EXPECT_MISSING => {
                 Err(self.version_mismatch_at(path).await?)
             }
@@ -418,8 +419,9 @@ async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, F
         client.execute::<Copied>(command, Bytes::new())
     };
 
-    // One command sees only one version, so if it suffices, the version needs no check. The size is read earlier, which
-    // leaves a race that docs/library.md describes.
+    // If one command shares the whole file, the version needs no check, because one command sees only one version. A
+    // rare race remains (docs/library.md): if the source gets a larger content with thousands of extents after its size
+    // was read, a partial copy can pass for a whole one.
     let before = client.ask(ask::attributes(from)).await?;
     let Copied(mut end) = copy_from(0).await?;
     if end >= before.size {

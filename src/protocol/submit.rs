@@ -50,8 +50,8 @@ impl Executed {
     }
 }
 
-/// The translation of a command's result. A client sends the pair `(Submit, Option<ClusterTime>)`, whose implementation
-/// below reuses this translation, and adds what the client must know for its retries.
+/// Translates a command's result to and from a response. Clients send the pair `(Submit, Option<ClusterTime>)`, whose
+/// implementation below reuses this translation.
 impl Call for Submit {
     type Response = Executed;
 

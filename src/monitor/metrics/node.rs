@@ -111,7 +111,8 @@ impl NodeMetrics {
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
         writer.gauge(names::CRASHES, help, (self.crashes)())?;
-        // `own_mount` finds a hanging mount by its session. With this index, it ignores the sessions of earlier mounts.
+        // `own_mount` detects that this node's mount hangs by checking whether the mount still renews its session.
+        // Sessions that were opened up to this log index may belong to an earlier mount.
         let log_end_at_start = self.replica.node_start().log_end;
         // `compute` moves the node's other tasks to another thread, so that heartbeats continue if this takes long.
         compute(|| own_mount::write(writer, &state, log_end_at_start))?;
@@ -320,8 +321,8 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 
 /// The mounts with write-behind, and their *losses*: changes that a mount had confirmed, but the cluster never got.
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
-    // `delegations_below` serves callers that recall delegations, so it takes the cause of the recall, and copies it
-    // into each item. It recalls nothing itself. Only the list is needed here, so any cause will do.
+    // This only lists the delegations. The `Cause` is merely copied into each item, for callers that go on to recall
+    // the delegations, so any value will do here.
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
     // `Some(true)`: the delegation exists, and another client waits for its end.
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
@@ -330,7 +331,8 @@ fn write_behind(writer: &mut Writer, state: &State) -> Result {
     // A delegation is *abandoned* if it ends although its mount has not returned it, and so perhaps with a loss.
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
-    // An overdue holder is a mount with a delegation that is silent beyond its session's lifetime. It may still return.
+    // An overdue holder is a mount that has a delegation, and has been silent beyond its session's lifetime. It is
+    // counted as a loss, although it may still come back.
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
     writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }

@@ -109,7 +109,8 @@ fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterT
     }
 
     // `Shortage::Disks` does not prove a failed run: the state also records it if the run has succeeded, and snapshots
-    // of the schedule were deleted early since. A failed run leaves two signs, of which neither suffices alone:
+    // of the schedule were deleted early since. So the run counts as failed only if both of these signs are present.
+    // Neither suffices alone:
     //
     // * The newest snapshot is older than the schedule's interval. But a run that finds the tree unchanged also takes
     //   no snapshot.

@@ -9,7 +9,7 @@
 //! * During a *break*, a time without commits, no renewal is committed either. But the leader's cluster time may
 //!   continue, and pass all deadlines.
 //! * After a *downtime* of the whole cluster, cluster time jumps forward (`raft::members::downtime`), and may pass all
-//!   deadlines at once. [`Commits`] treats the jump like a break, and adds so much time that each client has the
+//!   deadlines at once. [`Commits`] treats the jump like a break, and prolongs that break so that each client has the
 //!   default lifetime to return.
 //!
 //! So before it ends a session, the leader requires *steady* commits: entries must have been committed without a break
@@ -18,9 +18,10 @@
 //!
 //! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
 //! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is
-//! cut off for two minutes still has its locks afterwards, if nobody has waited for them. Cost: a deleted file keeps
-//! its space until every mount has reported that it does not use the file, and a silent mount reports nothing. So full
-//! disks cancel the courtesy, except for idle mounts.
+//! cut off for two minutes still has its locks afterwards, if nobody has waited for them.
+//!
+//! Courtesy costs disk space: a deleted file keeps its space until every mount has reported that it does not use the
+//! file, and a silent mount reports nothing. So on full disks, only idle mounts get courtesy.
 //!
 //! A mount is *idle* while its session holds nothing, such as a lock or a delegation. An idle mount renews its session
 //! only once in [`IDLE_RENEWAL_INTERVAL`]. That is longer than the default lifetime, so between two renewals the
@@ -62,8 +63,8 @@ impl SessionCheck<'_> {
     /// Whether this is the session of a mount that nobody waits for, and the disks allow courtesy.
     fn has_courtesy(&self, session: SessionId, renewed: ClusterTime) -> bool {
         // An idle mount needs its courtesy even on full disks, because it is often past its deadline although it lives.
-        // The deadline may thus have passed already when the mount stops being idle. So the mount keeps the courtesy
-        // for one more lifetime, in which it can renew its session.
+        // For the same reason, a mount that has just stopped being idle keeps the courtesy for one more lifetime, in
+        // which it can renew its session.
         let lifetime = Duration::from_nanos(SESSION_TTL_NS);
         let last_seen_idle = self.idle.idle_until(session, renewed);
         let was_just_idle = last_seen_idle.is_some_and(|seen_at| self.now < seen_at + lifetime);
