@@ -7,6 +7,7 @@ pub mod codec;
 pub mod durable;
 pub mod limits;
 pub mod proc;
+pub mod round_trip;
 pub mod telemetry;
 pub mod text;
 pub mod timing;

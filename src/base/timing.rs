@@ -157,6 +157,22 @@ const _: () = assert!(ns(ATTRIBUTE_CACHE_TIME) + ns(ATTRIBUTE_SCHEDULING_TIME) <
 // A mount remembers cached attributes for several times as long as the lease under which the kernel got them.
 const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
+// Distance
+
+/// Round trips that differ by at most this much count as equally near, as all round trips within one site do.
+pub const NEAR_TIME: Duration = Duration::from_millis(10);
+/// The longest round trip between two machines for which keelfs is made.
+pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(150);
+/// Each change waits for all holders of a lease. A far holder returns its lease when it has delayed changes by so much
+/// in total, and has not used the lease meanwhile.
+pub const UNUSED_LEASE_COST_MAX: Duration = Duration::from_millis(150);
+
+// A follower's lease counts from the sending of its request, and the next request waits for the response. So the lease
+// has no gap only if it outlasts two round trips.
+const _: () = assert!(2 * ns(ROUND_TRIP_MAX) < usable_ns(ns(LEASE_TIME)));
+// The response to a heartbeat arrives within its time limit of two intervals.
+const _: () = assert!(ns(ROUND_TRIP_MAX) < 2 * ns(HEARTBEAT_INTERVAL));
+
 // Sessions
 
 /// The longest time between two renewals of a session.

@@ -12,6 +12,7 @@ use super::leases::Leases;
 use super::members::admission::AdmissionControl;
 use super::members::catching_up::CatchingUp;
 use super::members::disks::Disks;
+use super::members::distances::Distances;
 use super::members::downtime::Downtime;
 use super::members::progress;
 use super::members::retention::Retention;
@@ -49,6 +50,8 @@ pub struct Parts {
     pub syncs: Arc<Syncs>,
     /// How much data the members that are far behind still lack.
     pub catching_up: CatchingUp,
+    /// How far away the other members are.
+    pub distances: Distances,
     /// Tells a new leader how much time has passed since the last entry.
     pub downtime: Downtime,
     /// The older states that backups read.
@@ -89,12 +92,14 @@ impl Parts {
         index >= self.retention.first_needed(&state) && state.refers_to(index)
     }
 
-    /// The voter that should lead after this node: the one with the smallest lag among those that have responded within
-    /// the time `within`, and fulfil the caller's condition `able`. A witness is chosen only if no data node qualifies.
+    /// The voter that should lead after this node, as [`progress::successor`] chooses it among those that have responded
+    /// within the time `within`, and fulfil the caller's condition `able`. A witness is chosen only if no data node
+    /// qualifies.
     pub fn successor(&self, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let metrics = self.metrics.now();
         let state = self.published.state();
-        let data_node = progress::successor(&metrics, within, |node| able(node) && !state.is_witness(node));
-        data_node.or_else(|| progress::successor(&metrics, within, able))
+        let is_able_data_node = |node| able(node) && !state.is_witness(node);
+        let data_node = progress::successor(&metrics, &self.distances, within, is_able_data_node);
+        data_node.or_else(|| progress::successor(&metrics, &self.distances, within, able))
     }
 }

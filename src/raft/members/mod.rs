@@ -8,6 +8,7 @@
 //! * [`admission`] keeps a node with a lost or outdated disk from voting.
 //! * [`changes`] decides which changes of the membership are safe.
 //! * [`disks`] decides whether the members have space for a command.
+//! * [`distances`] knows how far away the members are.
 //! * [`downtime`] lets a new leader learn from the members how much time has passed without a leader.
 //! * [`retention`] says which file data this node must keep. Some nodes, the *witnesses*, keep only recent data.
 
@@ -15,6 +16,7 @@ pub mod admission;
 pub mod catching_up;
 pub mod changes;
 pub mod disks;
+pub mod distances;
 pub mod downtime;
 pub mod progress;
 pub mod retention;

@@ -1,14 +1,19 @@
 //! What a leader knows about the progress of each member, from openraft's metrics. On a node that does not lead, the
 //! metrics contain nothing about the other members.
 
+use super::distances::Distances;
 use super::voters::Voters;
 use crate::base::types::Types;
+use keelfs_base::timing::NEAR_TIME;
 use keelfs_fs::LogIndex;
 use keelfs_log::Log;
 use keelfs_net::NodeId;
 use openraft::{Instant, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// Members whose lags differ by at most so many entries count as equally up to date.
+const SMALL_LAG: u64 = 64;
 
 /// The members that have responded within this time, and this node.
 pub fn responding(metrics: &RaftMetrics<Types>, within: Duration) -> BTreeSet<NodeId> {
@@ -48,13 +53,27 @@ pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex)
     others.map(|(node, matched)| (*node, applied_bytes_after(matched.map_or(0, |id| id.index)))).collect()
 }
 
-/// The voter that should lead after this node: the one with the smallest lag among those that have responded within the
-/// time `within`, and fulfil the caller's condition `able`. A voter of unknown lag is the last choice.
-pub fn successor(metrics: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let voters = Voters::of(&metrics.membership_config).all();
-    let responding = responding(metrics, within);
-    let candidates = voters.intersection(&responding).filter(|node| **node != metrics.id && able(**node));
-    candidates.min_by_key(|node| lag(metrics, **node).unwrap_or(u64::MAX)).copied()
+/// The voter that should lead after this node, among those that have responded within the time `within`, and fulfil the
+/// caller's condition `able`.
+///
+/// The successor should be up to date, because changes wait until it has all entries. Of such voters, it should be one
+/// of the nearest, so that leadership stays at this site. A voter of unknown lag or distance is the last choice.
+pub fn successor(
+    metrics: &RaftMetrics<Types>,
+    distances: &Distances,
+    within: Duration,
+    able: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let lag_of = |node: &NodeId| lag(metrics, *node).unwrap_or(u64::MAX);
+    let round_trip_to = |node: &NodeId| distances.round_trip(*node).unwrap_or(Duration::MAX);
+    let mut candidates = &Voters::of(&metrics.membership_config).all() & &responding(metrics, within);
+    candidates.retain(|node| *node != metrics.id && able(*node));
+
+    let smallest_lag = candidates.iter().map(lag_of).min()?;
+    candidates.retain(|node| lag_of(node) <= smallest_lag.saturating_add(SMALL_LAG));
+    let shortest = candidates.iter().map(round_trip_to).min()?;
+    candidates.retain(|node| round_trip_to(node) <= shortest.saturating_add(NEAR_TIME));
+    candidates.into_iter().min_by_key(lag_of)
 }
 
 #[cfg(test)]
@@ -67,20 +86,21 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn the_successor_is_the_voter_with_the_smallest_lag_that_responds() {
+    fn the_successor_is_a_near_voter_that_responds_and_is_up_to_date() {
         let second = Duration::from_secs(1);
         let mut metrics = RaftMetrics::<Types>::new_initial(1);
         metrics.last_log_index = Some(100);
-        let members = [(2, 99, 0), (3, 100, 9), (4, 98, 1), (5, 100, 0)];
+        let members = [(2, 99, 0), (3, 100, 9), (4, 98, 1), (5, 100, 0), (7, 10, 0)];
         let entry = |index| Some(log_id(EntryId { term: 1, node: 1, index }));
         metrics.replication = Some(members.iter().map(|(node, matched, _)| (*node, entry(*matched))).collect());
         let at = |silent: u32| Some((InstantOf::<Types>::now() - silent * second).into());
         metrics.heartbeat = Some(members.iter().map(|(node, _, silent)| (*node, at(*silent))).collect());
+        let distances = Distances::default();
         let successor = |voters: &[NodeId], able: &[NodeId]| {
             let nodes: BTreeMap<_, _> = voters.iter().map(|node| (*node, Member::default())).collect();
             let membership = Membership::new(vec![voters.iter().copied().collect()], nodes).unwrap();
             let membership_config = Arc::new(StoredMembership::new(None, membership));
-            super::successor(&RaftMetrics { membership_config, ..metrics.clone() }, 2 * second, |node| {
+            super::successor(&RaftMetrics { membership_config, ..metrics.clone() }, &distances, 2 * second, |node| {
                 able.contains(&node)
             })
         };
@@ -88,5 +108,12 @@ mod tests {
         assert_eq!(successor(&[1, 2, 3, 4], &[1, 3, 4]), Some(4));
         assert_eq!(successor(&[1, 3], &[1, 3]), None);
         assert_eq!((lag(&metrics, 4), lag(&metrics, 6)), (Some(2), None));
+
+        for (node, milliseconds) in [(2, 5), (4, 1), (5, 80), (7, 1)] {
+            distances.record(node, Duration::from_millis(milliseconds));
+        }
+        assert_eq!(successor(&[1, 4, 5], &[4, 5]), Some(4), "5 lags less, but is far");
+        assert_eq!(successor(&[1, 2, 4], &[2, 4]), Some(2), "both are near");
+        assert_eq!(successor(&[1, 5, 7], &[5, 7]), Some(5), "7 is near, but far behind");
     }
 }

@@ -32,7 +32,7 @@ impl Replica {
     }
 
     /// Transfer leadership to the best of the `chosen` voters that have responded within `silence_max`. A voter with
-    /// disk space is preferred, then a data node to a witness, and then the voter that lags least. Returns the new
+    /// disk space is preferred, then a data node to a witness, and then a near voter that lags little. Returns the new
     /// leader, or `None` if the transfer has failed.
     pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         // A node with space is preferred, because a leader without space would transfer leadership again.

@@ -75,6 +75,7 @@ pub(super) async fn create_parts(
         disks: Arc::new(Disks::new(node, log.clone())),
         syncs: Arc::default(),
         catching_up: Default::default(),
+        distances: Default::default(),
         downtime: Downtime::new(log.clone(), published.clone()),
         log,
         appended: watch::Sender::new(0),

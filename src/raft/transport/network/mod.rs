@@ -145,8 +145,13 @@ impl RaftNetworkV2<Types> for Connection {
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResponse {
         let link = self.link(self.purpose)?;
-        let response = self.append(&link, request, self.append_time(&option)).await?;
-        response.await
+        let sent = Instant::now();
+        let response = self.append(&link, request, self.append_time(&option)).await?.await;
+        // Only a heartbeat measures the distance, because entries also wait for the follower's disk.
+        if self.purpose == Purpose::Control && response.is_ok() {
+            self.parts.distances.record(self.node, sent.elapsed());
+        }
+        response
     }
 
     /// Send the requests of `input` in order, without waiting for each response. Returns the stream of their results.
