@@ -66,7 +66,19 @@ pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let has_file = |pid: u32| workloads::files_of(pid).iter().any(|file| devices.contains(&file.device));
 
     let others = proc::processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
-    others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(MountUser::read).collect()
+    let mut uses_mount = |pid: u32| keeps_copy(pid) || has_file(pid);
+    let mut users = Vec::new();
+    for pid in others {
+        // Check again after reading. A process that has ended meanwhile has lost its cgroups, and so would not be
+        // recognized as part of its service.
+        if uses_mount(pid)
+            && let Some(user) = MountUser::read(pid)
+            && uses_mount(pid)
+        {
+            users.push(user);
+        }
+    }
+    users
 }
 
 fn parent_of(pid: u32) -> Option<u32> {
