@@ -87,6 +87,10 @@ pub enum MemberChange {
         node: NodeId,
         others: BTreeSet<NodeId>,
     },
+    /// Transfer leadership to this voter. The membership stays as it is, so the result is [`MemberChanged::Nothing`].
+    Lead {
+        node: NodeId,
+    },
 }
 
 /// The result of a [`MemberChange`], with the id of the node that it concerns.

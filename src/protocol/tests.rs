@@ -186,7 +186,8 @@ fn requests() -> Vec<Request> {
         MayRest { session, heard: fs::ClusterTime(9) }.into(),
         AwaitLocks { session, seen: 8, count_max: 9, wait_ms }.into(),
     ];
-    let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain(about_sessions);
+    let lead = [ChangeMembers { change: MemberChange::Lead { node: 2 }, wait_ms }.into()];
+    let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain(about_sessions).chain(lead);
     requests.into_iter().chain(queries().into_iter().map(query)).chain(later).collect()
 }
 

@@ -40,6 +40,12 @@ pub enum MemberCommand {
         Example:\n  keelfs member move 3 10.0.0.33:7700 --node 10.0.0.1,10.0.0.2"
     )]
     Move(MoveArgs),
+    /// Make a node the leader, such as one that is near a majority of the nodes
+    #[command(
+        after_help = "Changes pause for about half a second. Refused for a node that is not ready, has no vote, or is a \
+        witness. The node leads\nuntil it stops or fails.\n\nExample:\n  keelfs member lead keel2"
+    )]
+    Lead(OneMemberArgs),
     /// Keep the format of the stored data during an upgrade, so that all nodes can return to the earlier release
     #[command(
         after_help = "Run it once, on any machine, before the last node is upgraded. The features of a newer format wait until \

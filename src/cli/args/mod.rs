@@ -126,7 +126,7 @@ pub enum Subcommand {
         Examples:\n  keelfs recover --data /var/lib/keelfs --dry-run\n  keelfs recover --data /var/lib/keelfs"
     )]
     Recover(RecoverArgs),
-    /// Manage the nodes of a cluster: list, add, remove, promote, replace, move; hold their format
+    /// Manage the nodes of a cluster: list, add, remove, promote, replace, move, lead; hold their format
     #[command(subcommand)]
     Member(MemberCommand),
     /// Mount the tree of a running cluster

@@ -10,6 +10,7 @@
 mod add;
 mod address;
 mod hold;
+mod lead;
 mod list;
 mod remove;
 
@@ -32,6 +33,7 @@ pub fn run(subcommand: MemberCommand, output: Output) -> ExitResult {
         MemberCommand::Promote(args) => block_on(promote(args, output)),
         MemberCommand::Replace(args) => block_on(replace(args, output)),
         MemberCommand::Move(args) => block_on(move_member(args, output)),
+        MemberCommand::Lead(args) => block_on(lead::lead(args, output)),
         MemberCommand::HoldFormat(args) => block_on(hold::hold(args, output)),
         MemberCommand::ReleaseFormat(args) => block_on(hold::release(args, output)),
     }

@@ -129,6 +129,26 @@ impl MembershipView {
         self.must_have_working_majority(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
+    /// Check that this member can and should become the leader.
+    pub fn may_lead(&self, node: NodeId) -> Result<(), MemberError> {
+        self.must_be_member(node)?;
+        self.must_not_be_changing()?;
+        let fault = if !self.voters.all().contains(&node) {
+            "has no vote: promote it first"
+        } else if self.witnesses.contains(&node) {
+            "is a witness, which would hand over to a data node at once"
+        } else if !self.responding.contains(&node) {
+            "does not answer: start it"
+        } else if !self.has_caught_up(node) {
+            "has not caught up: see `keelfs member list`"
+        } else if !self.ready.contains(&node) {
+            "cannot store changes: see `keelfs status`"
+        } else {
+            return self.must_have_working_majority(&self.voters.all(), &format!("electing node {node}"));
+        };
+        Err(format!("node {node} {fault}").into())
+    }
+
     /// Check the removal of these members: either only voters, or only learners.
     pub fn may_remove(&self, nodes: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         for node in nodes {

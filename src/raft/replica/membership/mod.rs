@@ -57,6 +57,7 @@ impl Replica {
                 }
                 MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
                 MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
+                MemberChange::Lead { node } => self.let_lead(&view, node).await,
                 MemberChange::Move { node, place } => {
                     let address = self.storable_address(place).await?;
                     // `None` means that the member has this address already.
@@ -68,6 +69,20 @@ impl Replica {
                 }
             }
         })
+    }
+
+    /// Transfer leadership to `node`. Succeeds only if that node leads afterwards.
+    async fn let_lead(&self, view: &MembershipView, node: NodeId) -> Result<MemberChanged, MemberError> {
+        if node == view.own {
+            return Ok(MemberChanged::Nothing(node));
+        }
+        view.may_lead(node)?;
+        self.wait_for_restarted_voters().await;
+        match self.transfer_to_one_of(|voter| voter == node).await {
+            Some(leader) if leader == node => Ok(MemberChanged::Nothing(node)),
+            Some(leader) => Err(format!("node {leader} has won the election instead: try again").into()),
+            None => Err(format!("node {node} has not been elected in time: see `keelfs status`").into()),
+        }
     }
 
     /// Remove `node` together with `others`.

@@ -31,6 +31,11 @@ fn nodes_of_both_kinds_are_replaced_and_removed() {
 }
 
 #[test]
+fn only_a_ready_data_node_with_a_vote_is_made_the_leader() {
+    run(include_str!("lead.sh"));
+}
+
+#[test]
 fn older_data_needs_an_intact_data_node() {
     run(include_str!("losses.sh"));
 }
