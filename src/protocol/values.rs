@@ -7,6 +7,7 @@
 
 use keelfs_fs::{Answer, Event, Ino, LogIndex, Object, Refusal};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +80,17 @@ pub struct Renewal {
     /// The length of the lease in microseconds, counted from when the client sent its request. 0 means that the client
     /// has got no lease, and may cache nothing.
     pub lease_us: u64,
+}
+
+/// Lets a client work out what its lease costs other clients. This is the body of the response with a [`Renewal`].
+/// Earlier releases neither send nor read it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseCost {
+    /// How long the request has waited at the node. The rest of the client's wait was the round trip.
+    pub held: Duration,
+    /// How much the node's own leases have delayed changes, since the start of its process.
+    pub node_total: Duration,
 }
 
 /// The answer to a query, with what a client needs to cache that answer.

@@ -15,24 +15,20 @@
 
 use super::Client;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
-use keelfs_protocol::{Invalidation, NameSession, TryError};
+use super::idleness::Idleness;
+use keelfs_protocol::{NameSession, TryError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// An unused lease slows other clients down, because their changes wait for its invalidations. But giving it back costs
-/// the whole cache. So a client gives its lease back only when it has not used its cache for `IDLE_TIME`, and has got
-/// `IDLE_INVALIDATIONS` invalidations meanwhile.
-const IDLE_TIME: Duration = Duration::from_secs(10);
-const IDLE_INVALIDATIONS: u32 = 100;
-/// With fewer invalidations, the lease costs only its renewals. Then the client gives it back after this idle time.
-const QUIET_IDLE_TIME: Duration = Duration::from_secs(60 * 60);
 /// The pause after the node has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a node of an earlier release has refused the request.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
+/// A generous time limit for [`name_session`].
+const NAMING_TIME: Duration = Duration::from_secs(10);
 
 /// Why a lease has ended.
 enum LeaseEnd {
@@ -53,30 +49,6 @@ impl LeaseEnd {
             LeaseEnd::Unsupported => UNSUPPORTED_FOR,
             LeaseEnd::Abandoned | LeaseEnd::NoLongerNeeded => Duration::ZERO,
         }
-    }
-}
-
-/// When the cache was last used, and how many invalidations have arrived since.
-struct LastUse {
-    at: Instant,
-    invalidations_since: u32,
-}
-
-impl LastUse {
-    fn new(at: Instant) -> LastUse {
-        LastUse { at, invalidations_since: 0 }
-    }
-
-    fn count(&mut self, invalidation: &Invalidation) {
-        let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
-        if !only_extends_lease {
-            self.invalidations_since += 1;
-        }
-    }
-
-    fn is_too_long_ago(&self) -> bool {
-        let idle_time = if self.invalidations_since < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
-        self.at.elapsed() >= idle_time
     }
 }
 
@@ -105,15 +77,16 @@ async fn renew_while_needed(client: &Client, cache: &Cache, node: SocketAddr, nu
     let mut kind = RenewalKind::First;
     // The cache has applied the invalidations up to this log index, which the next request confirms.
     let mut dropped_through = 0;
-    let mut last_use = LastUse::new(Instant::now());
+    let mut idleness = Idleness::new(Instant::now());
     let mut named_session = None;
     loop {
         let sent = Instant::now();
-        let renewal = match client.renew_lease(node, number, dropped_through).await {
-            Ok(renewal) if renewal.lease_us > 0 => renewal,
+        let (renewal, cost) = match client.renew_lease(node, number, dropped_through).await {
+            Ok((renewal, cost)) if renewal.lease_us > 0 => (renewal, cost),
             Err(TryError::Unsupported) => return LeaseEnd::Unsupported,
             Ok(_) | Err(_) => return LeaseEnd::NotRenewed,
         };
+        idleness.record_renewal(&renewal.invalidation, cost, sent.elapsed());
         if cache.apply_renewal(node, &renewal, sent, kind) == LeaseStatus::Abandoned {
             return LeaseEnd::Abandoned;
         }
@@ -126,11 +99,9 @@ async fn renew_while_needed(client: &Client, cache: &Cache, node: SocketAddr, nu
         kind = RenewalKind::Later;
 
         if cache.take_is_used() {
-            last_use = LastUse::new(sent);
-        } else {
-            last_use.count(&renewal.invalidation);
+            idleness.record_use(sent);
         }
-        if last_use.is_too_long_ago() || client.address() != Some(node) {
+        if idleness.should_return_lease(Instant::now()) || client.address() != Some(node) {
             return LeaseEnd::NoLongerNeeded;
         }
 
@@ -148,6 +119,5 @@ async fn renew_while_needed(client: &Client, cache: &Cache, node: SocketAddr, nu
 /// `request.first` on: the cache drops by itself what those commands touch. That only saves time, and nodes of earlier
 /// releases refuse the request. So nobody waits for the response.
 fn name_session(client: Client, node: SocketAddr, request: NameSession) {
-    // `IDLE_TIME` serves here only as a generous time limit for the request.
-    tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + IDLE_TIME).await });
+    tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + NAMING_TIME).await });
 }

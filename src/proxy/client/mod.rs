@@ -37,6 +37,7 @@ pub mod caller;
 pub mod changes;
 pub mod contents;
 pub mod events;
+mod idleness;
 mod lag;
 pub mod lease;
 mod liveness;

@@ -10,6 +10,7 @@
 use super::parts::Client;
 use super::{Answered, Retry, Route, SendTo};
 use bytes::Bytes;
+use keelfs_base::codec;
 use keelfs_base::timing::LEASED_REQUEST_TIME;
 use keelfs_fs::{self as fs, Answer, Query, Refusal};
 use keelfs_protocol::links::{ConnectionKind, Destination};
@@ -145,9 +146,17 @@ impl Client {
 
     /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
     /// which the cache has applied the invalidations.
-    pub(crate) async fn renew_lease(&self, node: SocketAddr, lease: u64, dropped: u64) -> Result<Renewal, TryError> {
+    ///
+    /// A node of an earlier release sends no cost.
+    pub(crate) async fn renew_lease(
+        &self,
+        node: SocketAddr,
+        lease: u64,
+        dropped: u64,
+    ) -> Result<(Renewal, Option<LeaseCost>), TryError> {
         // The protocol calls the number of a lease `client`.
-        self.ask_about_lease(node, RenewLease { client: lease, dropped: Some(dropped) }).await
+        let (renewal, body) = self.ask_about_lease(node, RenewLease { client: lease, dropped: Some(dropped) }).await?;
+        Ok((renewal, codec::decode("cost", &body).ok()))
     }
 
     /// Give back the lease with the number `lease`. If that fails, the lease runs out by itself.
@@ -155,11 +164,10 @@ impl Client {
         let _ = self.ask_about_lease(node, RenewLease { client: lease, dropped: None }).await;
     }
 
-    async fn ask_about_lease(&self, node: SocketAddr, request: RenewLease) -> Result<Renewal, TryError> {
+    async fn ask_about_lease(&self, node: SocketAddr, request: RenewLease) -> Result<(Renewal, Bytes), TryError> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
         let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
-        Ok(renewal)
+        self.inner.links.ask(to, request, Bytes::new(), deadline).await
     }
 
     /// Read a range ahead, at the node of the lease. This uses the connection for much data, so that small requests

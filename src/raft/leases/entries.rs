@@ -29,6 +29,9 @@ impl Leases {
         {
             let mut table = self.table.lock();
             table.touches.receive(entries);
+            if table.lease.is_some_and(|lease| lease.until > Instant::now()) {
+                table.cost.count(entries);
+            }
             // The report of these entries waits a moment for the response to their append, which can carry it.
             if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
                 table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);

@@ -34,6 +34,7 @@
 //! * [`announcing`] decides which committed entries may be applied.
 //! * [`reads`] answers from this node's state.
 //! * [`granting`] gives leases to nodes and clients, and [`ending`] waits for the end of these leases.
+//! * [`cost`] tells a far node when to return a lease that it does not use.
 //! * [`tasks`] sends the requests for a lease, the reports and the announcements.
 //!
 //! `tests/models/leases.rs` searches a model of these rules for a stale read. Each `Bug::…` in this folder is a
@@ -41,6 +42,7 @@
 
 mod announcing;
 mod clients;
+mod cost;
 mod ending;
 mod entries;
 mod granting;
@@ -111,6 +113,11 @@ impl Leases {
         let table = self.table.lock();
         let now = Instant::now();
         LeaseCounts { nodes: table.holders.nodes(now).count(), clients: table.clients.count(now) }
+    }
+
+    /// How much this node's leases have delayed the changes of other machines, since the start of this process.
+    pub fn total_cost(&self) -> Duration {
+        self.table.lock().cost.total
     }
 
     /// Whether the cluster's format allows leases.

@@ -61,6 +61,7 @@ impl Leases {
         deadline: Instant,
         answer: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Option<LocalAnswer<T>> {
+        self.table.lock().cost.record_use();
         let permit = self.request_permit()?;
         loop {
             let state = self.published.state();
@@ -99,6 +100,8 @@ impl Leases {
             _ if is_trusted_leader => Some(ReadPermit::TrustedLeader),
             Some(lease) => Some(ReadPermit::Lease { first: lease.first }),
             None => {
+                // What an earlier lease has cost must not keep this node from asking for a new one.
+                table.cost.record_use();
                 self.lease_wanted.notify_one();
                 None
             }

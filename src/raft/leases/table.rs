@@ -10,6 +10,7 @@
 //! it.
 
 use super::clients::Clients;
+use super::cost::Cost;
 use super::holders::Holders;
 use super::touches::Touches;
 use keelfs_base::bugs::{self, Bug};
@@ -41,6 +42,8 @@ pub(super) struct LeaseTable {
     pub(super) report_by: Option<Instant>,
     /// When a reader last wanted an answer from this node's state.
     pub(super) last_read: Option<Instant>,
+    /// How much this node's lease delays changes.
+    pub(super) cost: Cost,
     /// The last announced entry, which this node and its followers may apply.
     pub(super) announced: u64,
     /// As leader: the last commit index that was sent to each node.

@@ -94,7 +94,10 @@ impl Leases {
             None => None,
         };
         let outcome = match response {
-            Some((answer, _)) => self.store_answer(request, answer, sent),
+            Some((answer, body)) => {
+                self.table.lock().cost.delay = messages::lease_delay(&body);
+                self.store_answer(request, answer, sent)
+            }
             None => RequestOutcome::NoLease,
         };
         let wanted_lease = !request.ends;
@@ -219,10 +222,10 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// Whether this node serves reads, or has clients whose leases must lie within its own.
+    /// Whether this node serves reads that are worth the cost of a lease, or has clients whose leases must lie within its own.
     fn needs_lease(&self, now: Instant) -> bool {
         let has_readers = self.last_read.is_some_and(|last| now < last + IDLE_TIME) && !self.is_stopping;
-        has_readers || self.clients.any_has_lease(now)
+        (has_readers && !self.cost.is_too_high()) || self.clients.any_has_lease(now)
     }
 
     /// Give up this node's lease. Returns the request that tells the leader.

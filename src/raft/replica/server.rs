@@ -116,7 +116,11 @@ impl Replica {
             }
             messages::FORMAT_READ => answer(kind, &FORMAT),
             messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
-            messages::LEASE => answer(kind, &leases.lease(node, &messages::header(&message)?)),
+            messages::LEASE => {
+                let response = answer(kind, &leases.lease(node, &messages::header(&message)?));
+                let delay = self.parts.distances.beyond_majority(node, self.parts.own, &self.parts.voters());
+                messages::with_lease_delay(response, delay)
+            }
             // The leader asks a data node for the index of its newest Raft snapshot. If the leader wants a later index,
             // the node may also begin a new Raft snapshot.
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),

@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 mod assumptions;
 mod bodies;
+mod distance;
 mod downtime;
 mod formats;
 mod install;
@@ -105,13 +106,15 @@ struct Node {
     address: SocketAddr,
     /// It refuses the messages that the first release does not know.
     is_old: Arc<AtomicBool>,
+    /// Its responses arrive [`FAR`] later.
+    is_far: Arc<AtomicBool>,
     running: Option<Running>,
 }
 
 impl Node {
     fn new(id: NodeId, disk: Option<SimulatedDisk>, is_old: bool) -> Node {
         let (directory, address) = (tempfile::tempdir().unwrap(), ports::free_address());
-        Node { id, directory, disk, address, is_old: Arc::new(is_old.into()), running: None }
+        Node { id, directory, disk, address, is_old: Arc::new(is_old.into()), is_far: Arc::default(), running: None }
     }
 }
 
@@ -122,20 +125,32 @@ struct Running {
     disk: Weak<dyn Disk>,
 }
 
-struct Serve(Replica, Arc<AtomicBool>);
+struct Serve {
+    replica: Replica,
+    is_old: Arc<AtomicBool>,
+    is_far: Arc<AtomicBool>,
+}
 
 impl Handler for Serve {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
         let kind = message.kind;
-        let is_unknown = kind >= messages::FORMAT_READ && self.1.load(Relaxed);
-        let handled = self.0.handle(from, message);
+        let is_unknown = kind >= messages::FORMAT_READ && self.is_old.load(Relaxed);
+        let is_far = self.is_far.load(Relaxed);
+        let handled = self.replica.handle(from, message);
         async move {
-            if is_unknown { Message::refused(format!("raft has no message of kind {kind}")) } else { handled.await }
+            if is_unknown {
+                return Message::refused(format!("raft has no message of kind {kind}"));
+            }
+            let response = handled.await;
+            if is_far {
+                tokio::time::sleep(FAR).await;
+            }
+            response
         }
     }
 
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
-        self.0.admission().admit(node, start)
+        self.replica.admission().admit(node, start)
     }
 }
 
@@ -161,6 +176,8 @@ const TUNING: Tuning = Tuning {
     keep_entries_min: 2,
     scrub_bytes_per_second: 0,
 };
+/// The round trip to a far node.
+const FAR: Duration = Duration::from_millis(80);
 /// A test that waits so long has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -218,7 +235,7 @@ impl Cluster {
         let server = tokio::spawn(Server::run(
             listener,
             own,
-            Arc::new(Serve(replica.clone(), node.is_old.clone())),
+            Arc::new(Serve { replica: replica.clone(), is_old: node.is_old.clone(), is_far: node.is_far.clone() }),
             stop.clone(),
         ));
         node.running = Some(Running { replica, server, stop, disk: Arc::downgrade(&disk) });

@@ -102,6 +102,7 @@ impl Server {
             Request::LeasedRead(read) => return self.leased_read(read, holder).await,
             Request::ReadView(read) => return self.read_view(read).await,
             Request::FetchBody(fetch) => return self.fetch_body(fetch).await,
+            Request::RenewLease(renew) => return self.renew_lease(renew).await,
             Request::GetOrphans(get) => return self.orphans(get),
             Request::GetRoster(_) => return self.respond_with_roster(replica.roster()).await,
 
@@ -111,7 +112,6 @@ impl Server {
             Request::LeasedQuery(query) => self.leased_query(query, holder).await,
             Request::ReadIndex(ask) => respond::<ReadIndex>(within(deadline(ask.wait_ms), replica.read_index()).await),
             Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
-            Request::RenewLease(renew) => self.renew_lease(renew).await,
             Request::NameSession(name) => self.name_session(name),
             // The path is the part of the tree that the client may read. Clients with a scoped certificate do not get
             // here: `scoped` calls `keep_view` itself, with their directory.

@@ -18,9 +18,11 @@ use super::waiting::within;
 use crate::reading::ReadOptions;
 use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt};
+use keelfs_base::codec;
 use keelfs_fs::{Refusal, SessionId};
 use keelfs_protocol::*;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 impl Server {
     fn read_options(&self, freshness: Freshness, holder: SessionId, wait_ms: u32) -> ReadOptions {
@@ -109,12 +111,16 @@ impl Server {
     /// Begin or renew the lease that has the number `client`. The client has dropped from its cache what the entries up
     /// to the index `dropped` touch, and the response says what it must drop next. If `dropped` is `None`, the client
     /// gives the lease back instead.
-    pub(super) async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> Response {
+    pub(super) async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
-            return respond::<RenewLease>(Err(Unavailable::Witness.into()));
+            return (respond::<RenewLease>(Err(Unavailable::Witness.into())), Bytes::new());
         }
-        let (invalidation, lease) = self.inner.replica.leases().renew_lease(client, dropped).await;
-        respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
+        let arrived = Instant::now();
+        let leases = self.inner.replica.leases();
+        let (invalidation, lease) = leases.renew_lease(client, dropped).await;
+        let renewal = Renewal { invalidation, lease_us: lease.as_micros() as u64 };
+        let cost = LeaseCost { held: arrived.elapsed(), node_total: leases.total_cost() };
+        (respond::<RenewLease>(Ok(renewal)), codec::encode("cost", &cost).unwrap_or_default().into())
     }
 
     /// A client with a lease tells this node which session is its own. The node then sends the client no invalidations

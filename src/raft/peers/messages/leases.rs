@@ -3,7 +3,10 @@
 //! A lease lets a node answer reads for a short time without asking the leader. In return, the node reports each entry
 //! that it has heard of, and the leader makes no entry visible before that report has come or the lease has ended.
 
+use bytes::Bytes;
+use keelfs_net::Message;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A node reports what it has heard, and asks for a lease or returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,4 +33,17 @@ pub struct LeaseAnswer {
     /// How long the lease lasts on the leader, from when the request arrived there. The holder counts from when it sent
     /// the request, so that the lease ends earlier for the holder. 0: no lease is granted.
     pub micros: u64,
+}
+
+/// Add to a [`LeaseAnswer`] how much longer each change takes while the receiver has a lease. The time travels in the
+/// message body, in microseconds (u32, little endian), where earlier releases ignore it.
+pub fn with_lease_delay(response: Message, delay: Duration) -> Message {
+    let micros = u32::try_from(delay.as_micros()).unwrap_or(u32::MAX);
+    Message { body: Bytes::copy_from_slice(&micros.to_le_bytes()), ..response }
+}
+
+/// The delay in the body of a [`LeaseAnswer`]. Zero if the leader runs an earlier release, which sends none.
+pub fn lease_delay(body: &[u8]) -> Duration {
+    let micros = body.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+    Duration::from_micros(micros.into())
 }

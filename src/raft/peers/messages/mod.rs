@@ -23,7 +23,7 @@ pub use appends::{AppendAnswer, Appended, DiskReport, append_message, append_req
 pub use bodies::{FetchedBody, items, joined, pack, push_item, take, taken, unpack};
 pub use elections::{Transfer, Transferred, VoteAnswer, VoteRequest};
 pub use fuzzing::is_decodable;
-pub use leases::{LeaseAnswer, LeaseRequest};
+pub use leases::{LeaseAnswer, LeaseRequest, lease_delay, with_lease_delay};
 pub use snapshots::{FetchedState, Progress, SnapshotBegin, SnapshotItems};
 
 use crate::base::payload;
