@@ -43,6 +43,10 @@ impl Proxy {
     /// The cluster's answer, which may lack queued changes: under the lease if possible, and otherwise from any node.
     fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
+            // No cache keeps the answer for `statfs`. So a monitoring agent that asks for nothing else needs no lease.
+            if matches!(query, Query::Space { .. }) {
+                return self.shared.client.query(&query, Freshness::Linearizable, deadline).await;
+            }
             let no_wait_limit = u32::MAX;
             match self.leased_query(&query, no_wait_limit, deadline).await {
                 Some(answer) => Ok(answer?),

@@ -9,7 +9,7 @@
 
 use super::reader::{ReadOptions, Reader};
 use keelfs_fs::{Answer, Ino, Query, Refusal, State};
-use keelfs_protocol::{Capacity, LeasedAnswer, TryError};
+use keelfs_protocol::{Capacity, Freshness, LeasedAnswer, TryError};
 use keelfs_raft::{LocalAnswer, compute};
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,6 +17,14 @@ use std::time::Instant;
 impl Reader {
     /// Answer a query. The result also says whether a client may cache the answer.
     pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
+        // A lease cannot answer the query for `statfs`, which depends on all files. So do not ask for one: each change
+        // would then wait for this node.
+        if matches!(query, Query::Space { .. }) && options.freshness != Freshness::Nearest {
+            self.must_be_data_node()?;
+            let state = self.state(options.freshness, options.deadline).await?;
+            return Ok(LeasedAnswer { answer: answer(&state, query), dependencies: None, without_xattrs: Vec::new() });
+        }
+
         let blockers = |state: &State| state.blockers(query, options.holder);
         let evaluate = |state: &Arc<State>| {
             let answer = self.answer_with_log(state, query);
