@@ -15,9 +15,10 @@ use super::waiting::within;
 use crate::delegations::FlushSender;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use keelfs_base::timing::RECALL_TRY_TIME;
+use keelfs_base::timing::{COMMAND_AGE_NS_MAX, RECALL_TRY_TIME};
 use keelfs_fs::{self as fs, ClusterTime, Command, NodeCommand, Refusal, Reply, SessionId};
 use keelfs_net::NodeId;
+use keelfs_protocol::links::ConnectionKind;
 use keelfs_protocol::*;
 use std::future::pending;
 use std::sync::atomic::Ordering::Relaxed;
@@ -67,6 +68,14 @@ impl Server {
         // decode it.
         if is_too_new() {
             return Ok(Err(Refusal::Unsupported));
+        }
+        // The leader's cluster time is at least this node's, so the leader would refuse this command as late. Refuse it
+        // here, which saves an idle client a round trip. A large body goes on, because the leader keeps it for the
+        // client's next try.
+        let now = replica.state().cluster_time();
+        let is_late = client_time.is_some_and(|time| time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0);
+        if is_late && ConnectionKind::of(&body) == ConnectionKind::Small {
+            return Err(TryError::Late);
         }
         self.propose_and_await_recall(request, body, client_time, deadline).await
     }
