@@ -20,18 +20,22 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 impl Remote {
     /// A client that contacts only the leader that this roster names.
     pub(super) async fn leader_in(&self, roster: &Roster) -> Option<ClusterClient> {
-        let leader = roster.nodes.get(&roster.leader?)?;
-        let address: NodeAddress = leader.member.address.parse().ok()?;
-        self.only(address.looked_up().await.ok()?).ok()
+        let (_, address) = address_of_leader(roster).await?;
+        self.only(address).ok()
     }
 
     /// The membership according to the leader; without one, according to the first node that responds.
     pub async fn roster(&self) -> ExitResult<Roster> {
         self.check_access().await?;
         let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
-        let Some(leader) = self.leader_in(&roster).await else { return Ok(roster) };
+        let is_of_leader = roster.failure_tolerance().is_some();
+        if is_of_leader {
+            return Ok(roster);
+        }
+        let Some((leader, address)) = address_of_leader(&roster).await else { return Ok(roster) };
         let deadline = self.deadline().min(Instant::now() + LEADER_TIMEOUT);
-        Ok(leader.roster(deadline).await.unwrap_or(roster))
+        // The shared client keeps the connection for later requests. Each new connection costs three round trips.
+        Ok(self.client().roster_of(leader, address, deadline).await.unwrap_or(roster))
     }
 
     /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same
@@ -70,4 +74,10 @@ impl Remote {
         let members = self.client().members(self.deadline()).await;
         members.map_err(|_| self.no_response())
     }
+}
+
+async fn address_of_leader(roster: &Roster) -> Option<(NodeId, SocketAddr)> {
+    let leader = roster.leader?;
+    let address: NodeAddress = roster.nodes.get(&leader)?.member.address.parse().ok()?;
+    Some((leader, address.looked_up().await.ok()?))
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// How long a node may take to report its status.
+/// How long a node may take to accept the connection and report its status, and then again for the rest of its report.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A running node counts as cut off if the leader has not heard it for so long.
 const CUT_OFF_SECONDS: u64 = 5;
@@ -88,8 +88,7 @@ async fn gather_with_metrics(
     client: &ClusterClient,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
-    let deadline = Instant::now() + NODE_TIMEOUT;
-    let answers = join_all(nodes.into_iter().map(|(id, address)| ask_node(client, id, address, deadline))).await;
+    let answers = join_all(nodes.into_iter().map(|(id, address)| ask_node(client, id, address))).await;
     let mut reports = Vec::new();
     let mut metrics = BTreeMap::new();
     for (report, text) in answers {
@@ -107,17 +106,16 @@ async fn gather_with_metrics(
 }
 
 /// What one node says about itself, and its metrics.
-async fn ask_node(
-    client: &ClusterClient,
-    id: NodeId,
-    address: SocketAddr,
-    deadline: Instant,
-) -> (NodeReport, Option<String>) {
-    let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
+async fn ask_node(client: &ClusterClient, id: NodeId, address: SocketAddr) -> (NodeReport, Option<String>) {
+    let status = status_of(client, id, address, Instant::now() + NODE_TIMEOUT).await;
+    let mut report = NodeReport::of(id, address, status);
+    // Connecting to a far node may have used up most of the first time limit.
+    let deadline = Instant::now() + NODE_TIMEOUT;
     let mut metrics = None;
     if report.responds() {
-        metrics = client.metrics_of(id, address, deadline).await;
-        report.clock = ClockOffset::measure(client, address, deadline).await;
+        // The clock is asked first, so that its response does not wait behind the metrics.
+        let clock = ClockOffset::measure(client, address, deadline);
+        (report.clock, metrics) = tokio::join!(biased; clock, client.metrics_of(id, address, deadline));
     }
     // Missing metrics are a fault only if the node has sent its complete status, which has the process id. A client
     // with a scoped certificate gets neither that id nor the metrics.
