@@ -182,7 +182,7 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
         None => findings.push(Check::Cluster.bad("not all members have answered in time", "see `keelfs status`")),
     }
     findings.extend(nodes::clocks(&probes));
-    findings.extend(nodes::round_trips(&probes));
+    findings.extend(nodes::round_trips(&probes, overview.as_ref()));
     findings.extend(nodes::versions(&probes));
     if let Ok(Some(finding)) = snapshot_access {
         findings.push(finding);

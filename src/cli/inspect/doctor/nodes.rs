@@ -7,9 +7,10 @@
 use super::finding::{Check, Finding};
 use crate::client::ClusterProbe;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Overview, Problem, Severity};
+use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, Member, NodeReport, Overview, Problem, Severity};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
+use crate::timing::{NEAR_TIME, ROUND_TRIP_MAX};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,8 +19,6 @@ use std::time::{Duration, Instant};
 /// How far a node's clock may be from this machine's. The leader's clock gives files their times, and programs such as
 /// `make` and `rsync` compare them with the times of this machine.
 const CLOCK_MAX: Duration = Duration::from_millis(500);
-/// The slowest acceptable round trip. A change takes up to three of them in sequence.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// How many round trips to a node are measured. The fastest counts, because the others also waited for something else.
 const ROUND_TRIPS: usize = 5;
 
@@ -28,8 +27,8 @@ pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
-    /// The fastest round trip. It has a meaning only if the node has responded.
-    round_trip: Duration,
+    /// The fastest round trip. `None`: none has succeeded.
+    round_trip: Option<Duration>,
     /// The offset of the node's clock, as measured in that round trip.
     clock: Option<ClockOffset>,
 }
@@ -42,7 +41,7 @@ pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
 
 async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe {
     let status = remote.status_of(address, deadline).await;
-    let mut probe = Probe { address, status, round_trip: Duration::MAX, clock: None };
+    let mut probe = Probe { address, status, round_trip: None, clock: None };
     if probe.status.is_err() {
         return probe;
     }
@@ -50,8 +49,8 @@ async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe
         let begun = Instant::now();
         let clock = ClockOffset::measure(remote.client(), address, deadline).await;
         let round_trip = begun.elapsed();
-        if round_trip < probe.round_trip {
-            probe.round_trip = round_trip;
+        if clock.is_some() && probe.round_trip.is_none_or(|fastest| round_trip < fastest) {
+            probe.round_trip = Some(round_trip);
             probe.clock = clock;
         }
     }
@@ -182,12 +181,35 @@ pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     findings
 }
 
-/// Checks the round trip to the slowest node. `None`: no node has responded.
-pub fn round_trips(probes: &[Probe]) -> Option<Finding> {
-    let (probe, status) = responding(probes).max_by_key(|(probe, _)| probe.round_trip)?;
-    let found = format!("{:.1} ms to node {}, the farthest", probe.round_trip.as_secs_f64() * 1e3, status.node);
-    let advice = "every change waits for several round trips: use nodes in one place, or a better network";
-    Some(Check::RoundTrips.good_if(probe.round_trip <= ROUND_TRIP_MAX, found, advice))
+/// Checks the round trip to the farthest node, and gives a hint if the leader is far. `None`: none was measured.
+pub fn round_trips(probes: &[Probe], overview: Option<&Overview>) -> Option<Finding> {
+    let measured = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.round_trip?)));
+    let round_trips: BTreeMap<NodeId, Duration> = measured.collect();
+    let (farthest, longest) = round_trips.iter().max_by_key(|(_, time)| **time)?;
+    let mut found = format!("{:.1} ms to node {farthest}, the farthest", longest.as_secs_f64() * 1e3);
+    if let Some(node) = overview.and_then(|overview| nearer_leader(&overview.nodes, &round_trips)) {
+        found += &format!("; changes from here would be faster after `keelfs member lead {node}`");
+    }
+
+    let advice = format!("keelfs is made for up to {ROUND_TRIP_MAX:?}: use nearer nodes, or a better network");
+    // A measurement also contains the time that the two machines take.
+    Some(Check::RoundTrips.good_if(*longest <= ROUND_TRIP_MAX + NEAR_TIME, found, &advice))
+}
+
+/// The nearest node that could lead, if a majority is much nearer to this machine than the leader is.
+fn nearer_leader(members: &[Member], round_trips: &BTreeMap<NodeId, Duration>) -> Option<NodeId> {
+    let leader = members.iter().find(|member| member.report.role == "leader")?;
+    let to_leader = *round_trips.get(&leader.report.id)?;
+    let round_trip = |member: &Member| round_trips.get(&member.report.id).copied();
+    let is_much_nearer = |member: &&Member| round_trip(member).is_some_and(|time| 2 * time + NEAR_TIME < to_leader);
+
+    let voters = || members.iter().filter(|member| member.voter);
+    let near: Vec<&Member> = voters().filter(|member| !member.unready).filter(is_much_nearer).collect();
+    if 2 * near.len() <= voters().count() {
+        return None;
+    }
+    let data_nodes = near.into_iter().filter(|member| member.report.witness.is_none());
+    data_nodes.min_by_key(|member| round_trip(member)).map(|member| member.report.id)
 }
 
 /// Checks that all nodes run the same release. `None`: no node has responded.
@@ -205,4 +227,30 @@ pub fn versions(probes: &[Probe]) -> Option<Finding> {
 fn list_of(nodes: &BTreeSet<NodeId>) -> String {
     let list: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
     format!("{} {}", if list.len() == 1 { "node" } else { "nodes" }, list.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitor::health::tests::report;
+
+    /// The advice for three voters at these distances in milliseconds, of which node 1 leads.
+    fn advice(distances: [u64; 3], unready: NodeId) -> Option<NodeId> {
+        let members = [1, 2, 3].map(|node| Member {
+            report: report(node, if node == 1 { "Leader" } else { "Follower" }, 3),
+            name: String::new(),
+            voter: true,
+            unready: node == unready,
+            rates: None,
+        });
+        nearer_leader(&members, &(1..).zip(distances.map(Duration::from_millis)).collect())
+    }
+
+    #[test]
+    fn another_leader_is_advised_only_if_a_ready_majority_is_much_nearer() {
+        assert_eq!(advice([80, 1, 0], 0), Some(3));
+        assert_eq!(advice([80, 1, 0], 2), None, "node 2 is not ready");
+        assert_eq!(advice([80, 80, 0], 0), None, "this machine is the far one");
+        assert_eq!(advice([5, 1, 0], 0), None, "one site");
+    }
 }
