@@ -6,8 +6,8 @@
 //! mixed, and the database reports no error.
 //!
 //! Some databases are one file, with the journal beside it. Others are a directory, in which the journal has a fixed
-//! name, such as PostgreSQL's `pg_wal`. Such a database counts as existing if a certain name beside the journal exists,
-//! its *marker*. The marker of `pg_wal` is `PG_VERSION`.
+//! name. A second fixed name, the *marker*, shows that such a database still exists. For example, PostgreSQL's journal
+//! is `pg_wal`, and its marker is the file `PG_VERSION` beside it.
 //!
 //! The journal directories `wal` and `appendonlydir` have no such name beside them, and are their own markers. That is
 //! only a guess, because an ordinary directory may be called `wal` too.
@@ -31,7 +31,7 @@ pub enum JournalNames {
     Certain,
 }
 
-/// Which journals of a database file count.
+/// Which journals of a database file count as a conflict: all, or only those written after a log entry.
 #[derive(Clone, Copy)]
 pub enum JournalAge {
     Any,
@@ -51,7 +51,8 @@ impl JournalAge {
 enum Marker {
     /// This name, in the same directory as the journal.
     Beside(&'static str),
-    /// The journal directory. Its database deletes old files in it, and while it exists, none may come back.
+    /// The journal directory itself. The database deletes old files in that directory, so none of them may be restored
+    /// while the directory exists.
     JournalItself,
 }
 

@@ -65,10 +65,10 @@ impl StepSender {
 
     /// As [`StepSender::make`], for an inode that is to expire.
     ///
-    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
-    /// But snapshots leave out only inodes that have a deadline, so a snapshot that is taken during the restore would
-    /// show this inode. To keep its data out of such a snapshot, the inode first gets a provisional deadline, a year
-    /// away, and only then its data.
+    /// The inode first gets a provisional deadline, a year away, and only then its data. The saved deadline is set at
+    /// the end of the restore, because nothing may expire while the tree is being built. Snapshots leave out the inodes
+    /// that have a deadline. So without the provisional one, a snapshot that is taken during the restore would keep
+    /// this inode's data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -140,8 +140,7 @@ impl StepSender {
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => {
                     // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. The
-                    // body can be dropped: only `user.keelfs.cas` yields one, and that attribute is never stored, so it
-                    // is never saved either.
+                    // body can be dropped: only `user.keelfs.cas` yields one, and keelfs never saves that attribute.
                     let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
                     command
                 }

@@ -38,7 +38,7 @@ impl Staging {
             loaded = checked_load => loaded,
             () = observer.interrupted() => Err(Error::other(format!("cannot restore {}: interrupted", self.plan.path))),
         };
-        // The user cannot interrupt the publishing, whose reply tells whether the target has changed.
+        // The user cannot interrupt the publishing, because only its reply tells whether the target has changed.
         let published = match loaded {
             Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
             Err(error) => Err(FailedRestore::TargetUnchanged(error)),
