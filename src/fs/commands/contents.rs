@@ -1,7 +1,8 @@
-//! File contents: extents, which refer to data in the bodies of log entries.
+//! Applies writes and truncations to the contents of files.
 //!
-//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. For example,
-//! entry 41 writes 12 bytes at offset 0, and entry 42 writes 4 bytes at offset 4. The file then has three extents:
+//! The data of a write stays where the log stored it, in the *body* of the write's entry. The file only gets an
+//! *extent*, which maps a range of the file to that data. For example, entry 41 writes 12 bytes at offset 0, and entry
+//! 42 writes 4 bytes at offset 4. The file then has three extents:
 //!
 //! ```text
 //! bytes of the file   0..4             4..8             8..12
@@ -37,7 +38,8 @@ impl State {
         if length == 0 {
             return;
         }
-        // The queued changes of write-behind share one body, so the data need not begin at the start of the body.
+        // With write-behind, one entry carries several changes, which share its body. So the data need not begin at the
+        // start of the body.
         let extent = Extent { length, index: entry.index, offset: entry.body_offset };
         let end = extent.end(offset);
         self.update_content(entry, ino, |state, size| {
@@ -106,9 +108,9 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // A file and its restored copy are recognized as equal by their *fingerprint*, a hash of their extents.
-        // Defragmentation replaces extents but not the content, so it adds a *correction* that keeps the fingerprint as
-        // it was (see `rewrite.rs`). Once a file has no extents, nothing is left to correct.
+        // Forget the file's *correction* once the file has no extents. A correction is a value that defragmentation
+        // stores so that the hash of the file's extents stays the same although the extents are replaced (see
+        // `rewrite.rs`).
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }

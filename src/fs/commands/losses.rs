@@ -1,6 +1,7 @@
 //! The record of changes that mounts with write-behind may have lost.
 //!
-//! Normally a mount sends all its queued changes, and then returns its delegation. A delegation can also end in two
+//! Such a mount *borrows* inodes, changes them in memory, and queues the changes. Its right to do so is a *delegation*.
+//! Normally the mount sends all its queued changes, and then returns the delegation. A delegation can also end in two
 //! other ways: the mount's session ends, as during a long partition, or the cluster refuses a queued change. The
 //! changes that are still queued are then lost.
 //!
@@ -64,9 +65,9 @@ impl State {
     /// report may arrive in another one, `entry.session`.
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
-        // Only the client that had the delegation may report. It is recognized by its label, the description that all
-        // its sessions have. A client chooses its label itself. But if its certificate is scoped, its node appends the
-        // id of the certificate, so such a client cannot take the label of a client with another certificate.
+        // Only the client that had the delegation may report. It is recognized by its *label*, the description that it
+        // gives to all its sessions. A client chooses its label itself, but one with a scoped (restricted) certificate
+        // cannot pose as a client with another certificate: its node appends the certificate's id to the label.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);

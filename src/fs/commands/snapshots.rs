@@ -2,9 +2,9 @@
 //! taking one is cheap.
 //!
 //! A *schedule* takes a snapshot at intervals, and keeps a number of its newest ones. When disks, memory or the list of
-//! snapshots are full, the oldest scheduled snapshots are deleted *early*: before their schedule would delete them.
-//! Manual snapshots are never deleted early. Nor is the newest snapshot of each schedule, which is called *spared*: it
-//! may have the last copy of files that were deleted by mistake.
+//! snapshots are full, the oldest scheduled snapshots are deleted *early*: before their schedule would delete them. Two
+//! kinds are never deleted early: manual snapshots, and the newest snapshot of each schedule. The latter is called
+//! *spared*, and may have the last copy of files that were deleted by mistake.
 //!
 //! Whether another snapshot fits into memory and on the disks takes long to compute. So the leader decides that before
 //! it proposes the command, and the command carries the result as its [`Verdict`].
@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 /// A schedule that has failed tries again after this time at the latest, in nanoseconds.
 const RETRY_NS: u64 = 60_000_000_000;
-/// From this format on, a snapshot keeps no orphans.
+/// From this version of the state's format on, a snapshot keeps no orphans, which are inodes without a name.
 const NO_ORPHANS_FORMAT: u32 = 11;
 /// From this format on, the newest snapshot of a schedule is not deleted early, and early deletions are recorded.
 const SPARED_FORMAT: u32 = 17;

@@ -15,7 +15,7 @@ use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, ORPHANS_EXAMINED
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Loads are ranked by their bytes, and each change adds so many bytes to the rank.
+/// When loads are ranked, each change counts as so many bytes, in addition to the bytes that it has written.
 const CHANGE_BYTES: u64 = 4096;
 /// A mount tells the cluster that it is a mount by *registering*. Mounts before 0.7.0 do not register, and are
 /// recognized only by this part of their session's label.
@@ -63,16 +63,17 @@ impl State {
         users.filter_map(|session| self.session_label(session).map(String::from)).collect()
     }
 
-    /// Whether the filter selects an orphan, by the place at which the orphan had its last name.
+    /// Whether the filter selects an *orphan*, a deleted inode that the state still keeps. That depends on the place at
+    /// which the orphan had its last name.
     fn is_selected(&self, orphan: Ino, filter: &DeletedFilesFilter) -> bool {
         // The orphan, the deleted directories above it, and the first directory that still exists.
         let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
         // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
-        // The target of a restore may be a directory that was deleted, and whose name the state has forgotten. Then
-        // `directories_in` is the target's parent, and selects all directories that were deleted in that parent, with
-        // their files. A file that was deleted directly in the parent was not in the target, and is not selected.
+        // `directories_in` selects all deleted directories of one parent, with their files, but no file that was
+        // deleted directly in that parent. For example, a restore of the deleted `/srv/app` gives `/srv` here, because
+        // the state no longer knows which deleted directory was called `app`.
         let is_below_deleted_directory = topmost_deleted != orphan;
         let topmost_is_directory = is_below_deleted_directory || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {

@@ -1,9 +1,10 @@
-//! Which queries must wait for a delegation, and the lists of delegations and losses for operators.
+//! Finds the queries that must wait for the queued changes of another mount. Also lists, for operators, which mounts
+//! may have such changes, or may have lost them.
 //!
-//! A client that writes behind has changes that the state lacks. For example, mount A has borrowed a file and has
-//! queued a write, and mount B asks for the size of the file. An answer from the state would be stale. So B's node
-//! first asks [`State::blockers`], and *recalls* A's delegation: it asks A to send its queue and to return its inodes.
-//! The node answers when A has done so.
+//! With write-behind, a mount *borrows* inodes, changes them in memory, and sends the changes later. Its right to do so
+//! is a *delegation*. For example, mount A has borrowed a file and has queued a write, and mount B asks for the size of
+//! the file. An answer from the state would be stale. So B's node first asks [`State::blockers`], and *recalls* A's
+//! delegation: it asks A to send its queue and to return its inodes. The node answers when A has done so.
 //!
 //! A mount with a delegation is the *holder* of the borrowed inodes. A mount that is silent beyond the lifetime of its
 //! session is *overdue*: its session may live on, but only until another client needs its delegation or its locks. If
@@ -33,9 +34,10 @@ impl State {
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
         let mut blockers = self.holders_in_the_way(root, query, asker);
 
-        // A test may find a conflicting lock of an overdue mount. The leader ends that mount's session only when the
-        // state records that the lock is needed. A query records nothing, but a recall is a log entry. So the overdue
-        // mount is reported as a blocker, even if it has no delegation. The pid plays no part in conflicts.
+        // A test of a lock may also wait for an overdue mount that holds a conflicting lock, even if that mount has no
+        // delegation. The purpose is to end the mount's session, which the leader does only once the state records that
+        // another client needs the lock. A query cannot record that, but the recall that follows for a blocker is a log
+        // entry, and does. (`pid` is 0 because it plays no part in conflicts.)
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }
@@ -68,8 +70,9 @@ impl State {
             // For the client, `root` has no parent but itself.
             Needs::WithParent(ino) if ino != root => [ino].into_iter().chain(self.parent_of(ino)).collect(),
             Needs::Inode(ino) | Needs::WithParent(ino) => vec![ino],
-            // To queue the removal or replacement of a name, a mount must have borrowed the inode at that name, so that
-            // inode is enough. A free name has no inode, and the holder of the directory may have created the name.
+            // If the name exists, only its inode matters: a mount must have borrowed that inode to queue the removal or
+            // replacement of the name. If the name is free, the directory matters: its holder may have queued the
+            // creation of the name.
             Needs::Name(parent, name) => vec![self.dentry(parent, name).map_or(parent, |found| found.ino)],
             Needs::Path(path) => self.deepest_on(root, path),
             Needs::Listing(ino) => {
@@ -87,8 +90,9 @@ impl State {
     /// the walk turns back, and `a/c`, where it ends. If a name is missing, the walk ends at the directory that lacks
     /// the name.
     ///
-    /// The directories above these inodes, here `a`, need no recall. The rename of a directory is never queued. And
-    /// only an empty directory can be removed, so a mount would first have to borrow and remove the deepest inode.
+    /// The directories above these inodes, here `a`, need no recall. The rename of a directory is never queued. A
+    /// removal can be queued, but only for an empty directory. So the mount must also have borrowed and removed the
+    /// deepest inode, and that inode causes the recall.
     fn deepest_on(&self, root: Ino, path: &[u8]) -> Vec<Ino> {
         let mut deepest = Vec::new();
         let mut at = root;

@@ -1,11 +1,14 @@
-//! Virtual attributes: `user.keelfs.*` and the alias `keelfs.*`, computed when they are read.
+//! Computes the *virtual* extended attributes, `user.keelfs.*` and the alias `keelfs.*`, when they are read.
 //!
 //! For example, `getfattr -n user.keelfs.ttl` shows the seconds until a file expires, although no such attribute is
 //! stored. `interface/syntax.rs` has the other direction: the commands that set these attributes.
 //!
 //! `listxattr(2)` does not list virtual attributes. Otherwise a program that copies all attributes would try to set a
-//! version, or would execute a compare-and-swap. Remaining times are measured from the last applied entry, because
-//! this module has no clock.
+//! version, or would execute a compare-and-swap.
+//!
+//! Inodes can disappear by themselves. An *ephemeral* inode ends with its session, and others have a *deadline*. A
+//! *folder for temporary files* gives a deadline to each file that is created below it. Remaining times are measured
+//! from the last applied entry, because this module has no clock.
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
@@ -71,7 +74,7 @@ impl State {
 
     /// The value of `user.keelfs.expires` for a copy of the inode, in Unix seconds. `None` if the copy needs no value.
     ///
-    /// The value 0 means that the copy never expires, so 1 is the earliest time.
+    /// The value 0 means that the copy never expires, so the value 1 stands for "already expired".
     fn expires_of_copy(&self, ino: Ino, inode: &Inode) -> Option<String> {
         // An ephemeral inode ends with its session. A copy belongs to no session, so it has expired already.
         if inode.ephemeral().is_some() {

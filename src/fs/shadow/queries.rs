@@ -1,8 +1,8 @@
 //! Answering a query on a mount with write-behind, whose queued changes the cluster still lacks.
 //!
 //! The mount has executed these changes on its [*shadow*](super), a state with only the inodes that the mount has
-//! borrowed. For example, a program creates `/a/f`, and calls `stat` while the creation is still queued. The shadow has
-//! the inode, and answers.
+//! *borrowed*, and so may change without asking the cluster. For example, a program creates `/a/f`, and calls `stat`
+//! while the creation is still queued. The shadow has the inode, and answers.
 //!
 //! The shadow leaves many queries to the cluster. It may have only some entries of a borrowed directory. And of a
 //! borrowed file it knows which ranges are holes, which suffices for `Seek` and `EmptyBlock`, but not the content.

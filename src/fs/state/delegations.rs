@@ -1,8 +1,9 @@
 //! Which sessions have borrowed which inodes, for write-behind.
 //!
-//! A mount that has borrowed an inode, the *holder*, changes the inode without asking the cluster, and sends the
-//! changes later from a queue. When another client needs the inode, the cluster *recalls* the delegation: it asks the
-//! holder to send the rest of its queue, and to return its inodes. At most one session holds an inode.
+//! A mount that has *borrowed* an inode, the *holder*, changes the inode without asking the cluster, and sends the
+//! changes later from a queue. All that one session has borrowed forms its *delegation*. When another client needs the
+//! inode, the cluster *recalls* the delegation: it asks the holder to send the rest of its queue, and to return its
+//! inodes. At most one session holds an inode.
 //!
 //! For example, session 7 borrows the file `/a/b`. It then has a [`Delegation`], and a [`Queue`] that numbers the
 //! entries in which it sends its changes. It also has three [`Share`]s, which mark the inodes that the delegation
@@ -62,8 +63,8 @@ pub struct Queue {
     pub(crate) next: Option<u64>,
     /// The unused inode numbers that are reserved for the inodes that the session creates.
     pub(crate) numbers: Range<u64>,
-    /// What the leader's clock showed at the last applied entry of the queue. Before format 13, this time does not fall
-    /// when the leader's clock is set back. It has two uses (see `commands/queued.rs`):
+    /// What the leader's clock showed at the last applied entry of the queue. (Before format 13, this time does not
+    /// fall when the leader's clock is set back.) `commands/queued.rs` uses the time for two checks:
     ///
     /// * The holder chooses the times of its changes itself. They should be at most a little after this time.
     /// * While this time is recent, the holder is assumed to be still sending its queue, and may renew its session even
@@ -114,8 +115,8 @@ impl Delegations {
         Some(Blocked { delegation: self.active.get(&session)?.id, cause })
     }
 
-    /// Whether a delegation is recalled because a view or a snapshot is to be taken. Both need a state that lacks no
-    /// queued change, so no new delegation may begin meanwhile.
+    /// Whether a delegation is recalled because a snapshot, or a view for a backup, is to be taken. Both need a state
+    /// that lacks no queued change, so no new delegation may begin meanwhile.
     pub fn is_view_waiting(&self) -> bool {
         self.active.iter().any(|(_, delegation)| delegation.recalled == Some(Cause::View))
     }

@@ -3,8 +3,9 @@
 //! For example, a write calls [`State::file`], which fails with `IsDirectory` for a directory.
 //!
 //! The tree of a snapshot is a [`State`] too, with `is_snapshot` set. It is a clone of the live state, and so contains
-//! inodes that a snapshot must not show: orphans, and files that expire or are ephemeral. In such a tree, the lookups
-//! here hide these inodes, and find only the others, which are called [*lasting*](Inode::is_lasting).
+//! inodes that a snapshot must not show: deleted files that may still be open (*orphans*), and files that expire or end
+//! with their session. In such a tree, the lookups here hide these inodes, and find only the others, which are called
+//! [*lasting*](Inode::is_lasting).
 
 use super::State;
 use super::inode::Inode;

@@ -1,10 +1,10 @@
-//! Items of the state's maps, other than inodes and locks.
+//! The small records that the replicated state keeps in its maps: directory entries, extents, sessions and nodes.
 
 use crate::{ClusterTime, Ino, LogIndex, NodeStart, Sequence};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A directory entry. Directory and name are its key.
+/// A directory entry. Its key in the map is the directory and the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dentry {
     pub(crate) ino: Ino,
@@ -12,7 +12,8 @@ pub struct Dentry {
     pub(crate) cookie: u64,
 }
 
-/// A range of a file whose data is in the body of a log entry. File and offset are its key.
+/// A range of a file whose data is in the *body* of a log entry: the raw bytes that follow the entry's command. Its key
+/// in the map is the file and the offset in that file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub(crate) length: u32,

@@ -1,7 +1,8 @@
 //! Reading the locks: who holds what, and who waits.
 //!
-//! For example, a client whose request was queued asks with [`Locks::standing`] whether it has got the lock by now. A
-//! `generation` is the fencing token of a grant.
+//! For example, a client whose request was queued asks with [`Locks::standing`] whether it has got the lock by now. If
+//! so, the answer has the lock's `generation`, which is its fencing token: a number that rises with each exclusive
+//! grant.
 //!
 //! A flock always covers the whole file, whatever range its request names. So the range of a request first passes
 //! through [`normalized_range`], which also refuses a range that ends before its start.
