@@ -1,14 +1,15 @@
 //! Records which attributes the kernel may cache, and makes the kernel drop them before a change completes.
 //!
 //! For example, the reply to a `stat` lets the kernel cache a file's attributes for 0.1 s. That permission is a
-//! *grant*. Then another mount sends a `chmod`. This mount has a lease, so the `chmod` completes only after the mount
-//! has heard of it. The mount finds the grant, and *notifies* the kernel, which drops the cached attributes, and asks
-//! for them at their next use. Without a lease, the mount would not hear of changes, so no grant outlasts the lease.
+//! *grant*. Then another mount sends a `chmod`. This mount has a *lease*: a node's promise that no change completes
+//! before the mount has heard of it. The mount finds the grant, and *notifies* the kernel, which drops the cached
+//! attributes, and asks for them at their next use. Without a lease, the mount would not hear of changes, so no grant
+//! outlasts the lease.
 //!
-//! The notification has a side effect. The kernel discards each reply about the inode that it has not processed yet,
-//! and the thread that waits for such a reply uses the attributes that the kernel had before
-//! ([`inode`](super::inode)). If the discarded reply had the mode of a completed `chmod`, the thread would use the old
-//! mode. Two rules ensure that a discarded reply brings nothing new:
+//! The notification has a side effect: the kernel discards each reply about the inode that it has not processed yet.
+//! The thread that waits for such a reply then uses the attributes that the kernel had before
+//! ([`inode`](super::inode)), and so could miss a completed `chmod`. That cannot happen if the kernel already has the
+//! current attributes whenever it is notified. Two rules ensure this:
 //!
 //! * The mount grants only attributes that the kernel certainly has already, from an earlier reply
 //!   ([`settle`](super::inode::KernelInode::settle), [`is_steady`](super::inode::KernelInode::is_steady)).

@@ -90,9 +90,9 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
 /// read-only flag for a file system and one for each mount of it, and `mount(2)` sets both.
 ///
 /// The option `notify` needs this. Its [replay process](crate::replay) raises inotify events by repeating the changes
-/// of other mounts as system calls, which the kernel refuses if either flag is set. The replay process can clear the
-/// second flag for itself, on a private bind mount. Another program could make a writable bind mount too, so the
-/// mount's process refuses changes itself.
+/// of other mounts as system calls, which the kernel refuses if either flag is set. So this function clears the file
+/// system's flag, and the replay process uses a private bind mount without the mount's flag. Another program could make
+/// such a bind mount too, but gains nothing: the mount's process refuses its changes.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;

@@ -8,9 +8,9 @@
 //! which remembers the page with which the last reply began. The next reply continues from the cached pages, instead of
 //! fetching their entries again. After each reply, the mount reads one more page ahead.
 //!
-//! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. It ends at the last
-//! entry that existed when it began: a renamed entry moves to the end, so a program that renames each listed entry
-//! would otherwise never finish.
+//! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. But it ends at the
+//! last entry that existed when it began. Otherwise a program that renames each listed entry would never finish,
+//! because a renamed entry moves to the end.
 
 use super::call::{Call, typed};
 use super::snapshots::is_hidden;
@@ -48,7 +48,8 @@ impl Listing for ReplyDirectory {
 impl Call {
     /// Fill the reply with the entries after `offset`.
     pub async fn list(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
-        // A directory that was opened without a majority was checked against permissions that may be outdated.
+        // `UNCHECKED` marks a directory that was opened while the cluster had no majority. The kernel then checked the
+        // last known permissions, which may be outdated, so check the current ones now.
         if handle & UNCHECKED != 0 {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
@@ -109,7 +110,8 @@ impl Call {
                 break;
             }
             let Page { entries, end: current_end } = self.page(ino, page).await?;
-            // A program such as `rm -r` changes the listed entries next, so write-behind may borrow them together.
+            // A program such as `rm -r` changes the listed entries next. Tell write-behind, which can then ask the
+            // cluster to delegate all these inodes at once.
             self.proxy().note_listed(ino, &entries);
             let end = *listing_end.get_or_insert(current_end);
             // The cursor keeps the first page of this reply, because the kernel may pass only a part of the reply to
@@ -128,7 +130,8 @@ impl Call {
     }
 
     /// Read the page that follows `page` into the cache, while the program works on the reply. `guard` is held until
-    /// that read has ended. Nothing is read ahead unless `page` itself is cached, which it never is without a lease.
+    /// that read has ended. Nothing is read ahead unless `page` itself is cached. So a mount without a lease, which
+    /// caches nothing, never reads ahead.
     fn read_ahead(&self, ino: Ino, page: u64, guard: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()

@@ -16,8 +16,9 @@
 //! 3. The mount is killed before it has replied. Now only the close of the FUSE device can end the program's request,
 //!    but the waiting thread keeps the device open. The program and the thread hang for ever.
 //!
-//! Hardly any program uses a removed directory, so the mount accepts the risk for those. Other directories may be
-//! busy. So on kernels before 6.18, the mount does not use that notification as a substitute for prunes.
+//! Hardly any program uses a removed directory, so the mount accepts the risk there, and only there. On kernels before
+//! 6.18, that notification could be a substitute for prunes, but it would then also hit directories that are in use. So
+//! the mount does not use it for that.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;

@@ -71,9 +71,10 @@ impl ReplayProcess {
 
     /// Release the replies that had to wait until the last call has returned.
     ///
-    /// A call that sets a file's times causes a `setattr` request. The reply to that request is *unconditional*: the
-    /// kernel takes the size in it even after a newer reply, so a file that has grown would get its old size back. The
-    /// mount therefore holds back the replies with a larger size until the kernel has processed the unconditional one.
+    /// A call that sets a file's times causes a `setattr` request, whose reply includes the file's size. That reply is
+    /// *unconditional*: the kernel applies it even if it has applied a newer reply since. A file that has grown
+    /// meanwhile would get its old size back. So the mount holds back all replies with a larger size until the call has
+    /// returned, which shows that the kernel has applied the `setattr` reply.
     fn release_held_replies(&self) {
         if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));

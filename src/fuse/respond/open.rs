@@ -61,9 +61,10 @@ impl Mounted {
             return FopenFlags::empty();
         }
 
-        // The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but only for files that
-        // it knows to have cached pages. It learns that when the kernel reads a page, and forgets it at the file's last
-        // close. The kernel does not read the kept pages again, so report a read that ends at once, at any offset.
+        // Tell the overlay that the file has cached pages, by reporting a read of pages that ends at once; the offset
+        // does not matter. The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but
+        // only in files that it knows to have cached pages. It learns that from reads of pages, and forgets it at the
+        // file's last close. The kernel does not read the kept pages again, so no real read would tell it.
         let pretended_read = self.files.overlay().page_read_arrived(ino, 0);
         drop(pretended_read);
         FopenFlags::FOPEN_KEEP_CACHE

@@ -1,9 +1,10 @@
 //! Two operations on the kernel's page cache: a read of pages that reaches the end of the file, and a forced
 //! write-back.
 //!
-//! The kernel keeps a [*copy*](super) of each inode's attributes. It *discards* the attributes in a reply if anything
-//! has updated the copy since the request began. A read of pages can be such an update: if its reply is *short*, with
-//! fewer bytes than requested, the kernel lowers the size in the copy to where the reply ends.
+//! If the reply to a read of pages is *short*, with fewer bytes than requested, the kernel lowers the file's size to
+//! where the reply ends. That has a side effect. The kernel keeps a [*copy*](super) of each inode's attributes, and
+//! *discards* the attributes in a reply if anything has updated the copy since the request began. So a short read can
+//! make the kernel discard other replies.
 //!
 //! A *write-back* brings the mount what programs have stored through mappings. The mount forces one by a
 //! *notification*, a message without a request, that tells the kernel to drop the file's pages. Only the holder of the
@@ -28,9 +29,10 @@ impl Call {
     /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. The kernel lowers its size
     /// to where the reply ends. `head`: the version and the size of the file when it was read.
     pub async fn prepare_short_read_reply(&self, ino: Ino, offset: u64, head: &Head) -> SizeAtRead {
-        // Suppose that the kernel has the size 20,000, but the file has shrunk to 100 bytes, and this read begins at
-        // 8192. The reply is empty, so the kernel lowers its size from 20,000 to 8192. That update would make it discard
-        // the unprocessed replies, which have the real size. So let such replies go first, with one wait for each kind:
+        // A read that begins beyond the end gives the kernel a wrong size. Suppose that the kernel has the size 20,000,
+        // but the file has shrunk to 100 bytes, and this read begins at 8192. The reply is empty, so the kernel lowers
+        // its size to 8192, and then discards the unprocessed replies, which have the real size. So let such replies go
+        // first, with one wait for each kind:
         //
         // 1. Replies with attributes that are already sent. Their threads process them within `PROCESS_TIME`.
         // 2. Replies that must not be discarded, because no notification could bring their value, such as a new mode.
@@ -50,8 +52,8 @@ impl Call {
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        // Take the update lock before looking for pages. Its holder may have recorded the pages as dropped, while the
-        // kernel is still writing them back.
+        // Take the update lock before checking whether the file has pages. Otherwise this could find none while the
+        // lock's holder, which has already recorded them as dropped, still waits for the kernel to write them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
         // Drop all pages, from the offset 0 on. The kernel writes dirty pages back before it drops them.
         let update = self.inodes().and_then(ino, |inode| {
@@ -61,9 +63,10 @@ impl Call {
         });
         self.send_update(ino, update, lock).await;
 
-        // Older kernels write back from temporary copies of pages, so the notification does not wait for write-backs
-        // that had already begun. The mount's *overlay* has a queue for each file, in which a write waits for the
-        // earlier write-backs that it overlaps. So enter that queue as a write without a range, which overlaps all.
+        // Also wait for the write-backs that had already begun. On older kernels the notification does not wait for
+        // them, because they use temporary copies of the pages. The mount has a queue for each file (in its `overlay`),
+        // in which a write waits for the earlier write-backs that it overlaps. So enter that queue as a write without a
+        // range, which overlaps all.
         let pending = self.mounted.files.overlay().write_arrived(ino, None);
         pending.wait_in_queue().await;
     }

@@ -1,12 +1,13 @@
-//! Sends the notifications of an [`Update`], under the inode's update lock.
+//! Tells the kernel to correct what it has cached of a file.
 //!
 //! A *notification* is a message that the mount sends to the kernel without a request. It can drop a file's cached
-//! attributes or pages, or raise its size. An *update* is the set of notifications that [one reply needs](super). Each
-//! inode has an *update lock*, so that only one request at a time sends an update.
+//! attributes or pages, or raise its size. An [`Update`] is the set of notifications that [one reply needs](super).
+//! Each inode has an *update lock*, so that only one request at a time sends an update.
 //!
-//! A notification also makes the kernel discard the replies *in flight*, which their threads have not processed yet.
-//! That must not happen to a *protected* reply, which brings a value that no notification can bring, such as a new
-//! mode. So a request first waits until the protected replies to other threads are processed, and then takes the lock.
+//! A notification has a side effect: the kernel discards the replies about that inode which are *in flight*, that is,
+//! sent by the mount but not yet processed by the waiting thread. Some replies must not be discarded, because they
+//! bring a value that no notification can bring, such as a new mode. These are *protected*. So a request first waits
+//! until the protected replies to other threads are processed, and then takes the lock.
 //!
 //! Cost: a notification blocks while the kernel is reading a page of the file, and only the mount's process can answer
 //! that read. If the process is killed meanwhile, the read is never answered, and the mount hangs until `umount -f`. To
@@ -130,9 +131,9 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         notifier.extend(ino, min_size);
     }
 
-    // For `PROCESS_TIME` after `note_invalidation`, the mount delays protected replies, which the kernel might discard.
-    // That time began when the update was planned, and may have run out during the steps above. So start it again.
-    // `min_size` is the size that the kernel now has at least.
+    // Record the notifications once more. For `PROCESS_TIME` after a notification is recorded, the mount delays
+    // protected replies, because the kernel might discard them. The first record was made when the update was planned,
+    // and that time may have run out during the steps above. `min_size` is the size that the kernel now has at least.
     inodes.with(ino, |inode| {
         inode.size.is_extending = false;
         inode.note_invalidation(min_size, caller);

@@ -11,9 +11,9 @@
 //! * Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
 //!
 //! Most reads and writes bypass the kernel's page cache, but mappings use it. The kernel fills those *pages* with read
-//! requests, and later *writes back* the pages that programs have changed. A page that is written back may be older
-//! than a `write(2)` to the same range. So the [*overlay*](crate::files::overlay) puts writes and write-backs into one
-//! queue, remembers recent writes, and lays them over such a page.
+//! requests, and later *writes back* the pages that programs have changed. Such a page may lack the bytes of a later
+//! `write(2)` to the same range, and would undo that write. So the [*overlay*](crate::files::overlay) puts writes and
+//! write-backs into one queue, remembers recent writes, and copies their bytes into such a page.
 //!
 //! | requests | files |
 //! |---|---|

@@ -83,9 +83,9 @@ impl Call {
         let Position { ino, offset } = at;
         let overlay = self.mounted.files.overlay();
         let end = offset.saturating_add(data.len() as u64);
-        // The kernel may keep a page locked until the reply, as it does during a read of pages. A notification that
-        // drops the page would block on that lock. The mount waits for reads of pages before it drops pages, so
-        // register this write as such a read.
+        // Register this write as if it were a read of pages. Both may keep a page locked in the kernel until the reply.
+        // A notification that drops such a page would block on that lock, so the mount waits for the registered reads
+        // before it drops pages.
         let _locked_page = overlay.page_read_arrived(ino, offset);
         // The pages have the data already, although the write may fail. So they match no version of the file.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
@@ -99,7 +99,8 @@ impl Call {
         Ok(())
     }
 
-    /// Submit a change of an open file. It also fails if the locks that were taken through this handle have been lost.
+    /// Submit a change of an open file. The change fails if the locks that were taken through this handle have been
+    /// lost.
     pub(super) async fn submit_through_handle(
         &self,
         ino: Ino,

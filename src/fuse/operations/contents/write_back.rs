@@ -21,9 +21,8 @@ use keelfs_proxy::Failure;
 use keelfs_proxy::ask;
 use std::time::{Duration, Instant};
 
-/// How long one try to write pages back may take. Within a try, the proxy resends one command. Once a node has left
-/// that command unanswered, the proxy reports its outcome as unknown, even if a node later says that it does not know
-/// the command. So a longer try would not help, and the next try sends a new command instead.
+/// How long one try to write pages back may take. A longer try would not help. Within a try, the proxy only resends the
+/// same command, whose outcome stays unknown once a node has left it unanswered. The next try sends a new command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -35,8 +34,9 @@ impl Call {
         // Mark the file as changed, so that its close is reported to those who watch the file.
         self.handles().note_written(ino);
         let pages = pending.with_newer_writes(offset, data);
-        // During an outage, the mount gives up the shared index of an SQLite or LMDB database whose users are all
-        // exiting. The next user builds that index anew.
+        // Wait for the write-back, with one exception. While the cluster has no majority, the mount drops the pages of
+        // the shared index file of an SQLite or LMDB database if all its users are exiting. No data is lost, because
+        // the next user builds that index anew.
         let overwrite = Box::pin(self.overwrite_with_retries(at, pages));
         let written = self.await_write_back_unless_abandoned(ino, overwrite).await;
         if let Err(errno) = written {
@@ -49,7 +49,7 @@ impl Call {
     /// [fenced](crate::operations::fencing) because their program has lost a lock. The kernel sends pages with any
     /// handle of the file, so the handle does not matter.
     async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
-        // Each try checks whether a process that may have mapped the file has lost a lock.
+        // Record which processes may have mapped the file. Each try below checks whether one of them has lost a lock.
         self.record_openers_as_mappers(at.ino).await;
         // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
         // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.

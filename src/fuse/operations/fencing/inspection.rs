@@ -1,9 +1,9 @@
 //! Finds out from `/proc` whether a process relies on a lost lock.
 //!
 //! A lock is *lost* when the mount's session ends. The lock's *holder*, the processes that rely on it, keeps running,
-//! and the mount must [refuse its changes](super). A request names only its thread. The thread's process and that
-//! process's ancestors, its [`Lineage`], come from `/proc`, and so do its open files. Reading `/proc` can block, so it
-//! runs on another thread, and has a deadline.
+//! and the mount must [refuse its changes](super). But a FUSE request names only the calling thread. So the mount reads
+//! from `/proc` which process that thread belongs to, the ancestors of the process (its [`Lineage`]), and its open
+//! files. Reading `/proc` can block, so it runs on another thread, and has a deadline.
 
 use crate::callers::lineage::Lineage;
 use crate::fencing::holders::LocalHolder;
@@ -38,7 +38,8 @@ impl Mounted {
     /// `live` is the mount's current session. A process that has locked the file anew in that session does not count as
     /// having inherited the lost lock.
     pub(super) fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
-        // The refresher serves here only to search the process's descriptors for the locked file.
+        // `refresher` is passed only for its method `find`, which searches the process's descriptors for the locked
+        // file.
         let has_inherited = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
         let found = lost.iter().find(|holder| holder.includes(process) || has_inherited(holder));
         found.map(|holder| holder.ino)

@@ -8,7 +8,7 @@
 //!
 //! Usually the cluster keeps the locks. The exception is the shared index of an SQLite or LMDB database, which only one
 //! mount at a time can use. The mount takes one lock on that file in the cluster, its [*claim*](super::claims), and
-//! applies the lock commands of its programs itself, *under* that claim.
+//! then grants the locks of its own programs itself. Such a request has `is_claimed` set.
 
 use super::request::{AttemptOutcome, LockRequest};
 use crate::locks::Requester;
@@ -45,8 +45,8 @@ impl Attempt {
         let submission = Box::pin(async move {
             if request.is_claimed {
                 mounted.claim(request.ino, requester.session, deadline).await?;
-                // The claim ends with the session, and the cluster will not see this command. So check that the session
-                // is still alive.
+                // The claim ends with the session. This command never reaches the cluster, so no refusal would show
+                // that the session has ended. Check that separately.
                 mounted.proxy.confirm_session(requester.session, deadline).await?;
                 return mounted.apply_under_claim(requester.session, &request.command());
             }
@@ -69,9 +69,11 @@ impl Attempt {
             Ok(AttemptOutcome::Held) => Some(self.request.range),
             Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => None,
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => None,
-            // The request may be queued or granted. The drop of this attempt undoes either, before the next one begins.
+            // The outcome is unknown, so the request may be queued or granted. Leave it unrecorded: the drop of this
+            // attempt then undoes either, before the next attempt begins.
             Err(_) if self.request.wait => return,
-            // The cluster may have granted the lock. Count it as held, so that the close of the file releases it.
+            // The outcome is unknown, but the request cannot be queued. The lock may be granted. Count it as held, so
+            // that the close of the file releases it.
             Err(_) => Some(self.request.range),
         };
         self.stage = Stage::Recorded;
@@ -130,8 +132,9 @@ impl Mounted {
         let cancelled = submit(request.cancel()).await;
         let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
         if is_held {
-            // If the owner has other locks or requests on the inode, this lock cannot be told apart from them. The
-            // table then ends the request itself, and counts the lock as held until the owner closes the file.
+            // Do not unlock if the owner has other locks or requests on the inode, because the unlock could remove
+            // those too. `must_release` then ends the request in the table, and counts the lock as held until the owner
+            // closes the file.
             let must_release = self.locks.must_release(request.ino, requester, request.range);
             if !must_release {
                 return;

@@ -1,8 +1,9 @@
 //! Replaces the made-up `.snapshots` by a real directory, when a program changes it.
 //!
-//! Each directory seems to contain a directory `.snapshots`, which the cluster does not have: the mount
-//! [makes it up](super). The kernel knows it, and the read-only inodes in it, by made-up numbers, their *aliases*. The
-//! inodes outside of snapshots are *live*. For `.snapshots` itself, `alias.ino` is the live directory that contains it.
+//! On a mount, each directory seems to contain a directory `.snapshots`, which shows its earlier versions. The cluster
+//! has no such directory: the mount [makes it up](super). The kernel knows `.snapshots` and the read-only inodes in it
+//! by made-up numbers, their *aliases*. Ordinary inodes, outside of snapshots, are called *live*. For the alias of
+//! `/a/.snapshots`, `alias.ino` is the live directory `/a`.
 //!
 //! A program may want the name for itself. For example, `rsync` copies a tree that has a directory `.snapshots`, finds
 //! that the target seems to have one already, and creates a file in it. The mount then first creates a real directory
@@ -32,8 +33,9 @@ impl Call {
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
-        // After a request has changed a name, the kernel updates its cached names in the directory that the request
-        // has named: here the alias. Its cached names in the real directory would become wrong, so let them expire.
+        // The kernel takes the alias and the real directory for two directories, and caches names in each. If this
+        // request changes a name, the kernel updates only the names of the alias. Those of the real directory would
+        // become wrong, so wait until they have expired.
         self.wait_until_no_name_is_cached(real).await;
         Ok(real)
     }

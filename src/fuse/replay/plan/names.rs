@@ -1,8 +1,9 @@
-//! The steps for an event that changes names: a creation, a removal or a rename by another mount.
+//! Plans how to make inotify on this machine report a creation, a removal or a rename by another mount.
 //!
-//! To make inotify report the change, a helper process [repeats](super) it as a system call. The change has already
-//! happened, so during the call the mount *shows* that process the names as they were before. For a rename from `a` to
-//! `b`, it shows the moved inode at `a`, and at `b` the replaced inode or nothing.
+//! The kernel raises inotify events only for local system calls. So a helper process [repeats](super) the change as a
+//! system call on this mount; each call is one *step* of the plan. The change has already happened, so during the call
+//! the mount *shows* that process the names as they were before. For a rename from `a` to `b`, it shows the moved inode
+//! at `a`, and at `b` the replaced inode or nothing.
 //!
 //! The kernel then unlinks or moves the shown inode in its cache, and notifies the watchers of that inode. Where the
 //! real inode is not needed, or would make the cache wrong, the mount shows a *placeholder*, which is not in the tree.
