@@ -1,4 +1,5 @@
-//! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified.
+//! Reads log entries and their *bodies*, the file data that follows an entry's command. Recent ones come from the
+//! cache, and the others from the log's files, the *segments*, with all checksums verified.
 //!
 //! A read has two steps. Under the lock of [`Memory`], it looks up where the data is. Then it reads the disk without
 //! that lock, so that appends do not wait. The data may therefore vanish between the steps: an entry may be *purged*
@@ -6,10 +7,10 @@
 //! For example, a reader finds the position of body 41, a reclaim punches a hole there, and the reader gets zeros with
 //! wrong checksums. So a failed read is reported as damage only if the data was neither purged nor reclaimed.
 //!
-//! The [`Index`](super::memory::index::Index) lists bodies in two places. Each entry of the Raft log has a *slot*, with
-//! the position of its record. A separate map has the bodies of purged entries, and the *imports*: bodies in records of
-//! their own, without their entries. To repair a damaged body, a node imports an intact copy from a peer. So an entry
-//! can have both a slot and an import. A read then tries the entry's own record first, and falls back on the import.
+//! A body can also be stored without its entry, as an *import*: a copy that this node has fetched from a peer, for
+//! example to repair damage. If both the entry and an import exist, a read tries the entry's own record first, and
+//! falls back on the import. The [`Index`](super::memory::index::Index) has a *slot* with the position of each entry of
+//! the Raft log, and a separate map for the imports and the bodies of purged entries.
 
 use std::sync::Arc;
 

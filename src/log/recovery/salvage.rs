@@ -2,8 +2,9 @@
 //! missing, so no node may run on the result.
 //!
 //! For example, the newest intact Raft snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
-//! entries 41 to 44, and those bodies of the entries up to 44 that can be found. The entries from 46 on are reported as
-//! unusable even if they are intact, because each command depends on the state that all earlier entries have left.
+//! entries 41 to 44, and as much as can be found of the file data (the *bodies*) of all entries up to 44. The entries
+//! from 46 on are reported as unusable even if they are intact, because each command depends on the state that all
+//! earlier entries have left.
 //!
 //! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), which keeps all writes in memory. So the code
 //! here can extend and create segments without changing a file.

@@ -1,4 +1,4 @@
-//! Which record a job becomes, and where that record is placed in the *active* segment, the newest file of the log.
+//! Encodes each change of the log as a record, at the end of the log's newest file. Each file is called a *segment*.
 //!
 //! A [`Job`] is a queued change of the log. Its record is only *staged* here: encoded in memory, until the next *flush*
 //! writes it to the file. Staging also keeps two summaries up to date:
