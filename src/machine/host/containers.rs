@@ -37,7 +37,8 @@ snap.docker.dockerd.service
 const UNIT_TYPES: &str = ".automount .device .mount .path .scope .service .slice .socket .swap .target .timer";
 
 // keelfs may kill or stop a listed service in order to restart it on a new mount. The services in these three groups
-// are exempt: listing one of them only orders its start and stop around the mount.
+// (container engines, logins, and keelfs itself) are exempt: listing one of them only orders its start and stop around
+// the mount.
 const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
                        podman-restart rke2-agent rke2-server snap.docker.dockerd";
 const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";

@@ -3,10 +3,10 @@
 //! Two processes share this deadline. The *holder*, `keelfs lock` itself, renews the lock and moves the deadline. Its
 //! child, the *guard*, runs the command, and kills the command when no time is left.
 //!
-//! A holder that is stopped, as by `SIGSTOP`, cannot renew its lock. For this case, `job` sets a *kill timer*, by which
-//! the kernel sends `SIGKILL` to the holder at the deadline. The guard notices the holder's death, and kills the
-//! command. But if the holder is pid 1 of a pid namespace, as in a container, the kernel drops that signal
-//! (`sig_task_ignored` in kernel/signal.c). So the guard must also know the deadline itself, which this file provides.
+//! Usually the guard does not need the deadline. If the holder is stopped, as by `SIGSTOP`, and so cannot renew its
+//! lock, a timer (set in the module `job`) makes the kernel send it `SIGKILL` at the deadline. The guard notices the
+//! holder's death, and kills the command. But if the holder is pid 1 of a pid namespace, as in a container, the kernel
+//! drops that signal (`sig_task_ignored` in kernel/signal.c). For that case, the guard must know the deadline itself.
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{

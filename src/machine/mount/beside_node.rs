@@ -1,5 +1,5 @@
-//! The mount beside a node, as `keelfs serve --mount` asks for it. This code runs in the node's process. The mount is a
-//! separate process, so programs continue while the node is restarted, upgraded or removed.
+//! Starts the mount that `keelfs serve --mount` asks for, and keeps it running. This code runs in the node's process.
+//! The mount is a separate process, so programs continue while the node is restarted, upgraded or removed.
 //!
 //! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
 //! again by its path and its cluster ([`Service`]), and starts it again if it has died.
@@ -185,9 +185,9 @@ impl NodeMount {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // `Ok` has two causes: a user has unmounted the directory, or a process that the node has only found
-                // was killed, which the node cannot see from an exit status. The kernel's table of mounts tells the two
-                // apart, because a killed process leaves its mount in the table.
+                // `Ok` has two causes: a user has unmounted the directory, or the mount's process was killed but was
+                // not a child of this node, so that its exit status is unknown. The kernel's table of mounts tells the
+                // two apart, because a killed process leaves its mount in the table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());

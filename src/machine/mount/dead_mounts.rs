@@ -3,8 +3,8 @@
 //! For example, the process of `/srv/shared` is killed, and a new mount takes its place. A container that has a volume
 //! there still has the old mount, and gets `ENOTCONN` until it is restarted.
 //!
-//! A dead mount is soon unmounted lazily, to make room for the new one. After that, the machine's table of mounts no
-//! longer says where the dead mount was, and its open files show only a device number. So each mount that root makes
+//! A dead mount is hard to recognize, because it is soon unmounted lazily, to make room for the new one. The machine's
+//! table of mounts then no longer lists it, and its open files show only a device number. So each mount that root makes
 //! leaves a *record*: a file with its device number and its mount point. A record is never removed, because programs
 //! can hold a mount long after its process has ended. The next mount that gets the same number overwrites the record.
 //!
@@ -79,8 +79,8 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // Leave out a replaced mount that the machine's table still has at another path, as through a bind mount. Nearly
-    // every process has that table, and so would be reported as a user of the mount.
+    // Leave out a replaced mount that the machine's table still has at another path, as through a bind mount. Otherwise
+    // nearly every process would be reported as its user, because nearly all have that table.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }

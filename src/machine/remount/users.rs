@@ -48,12 +48,12 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         return Err(ExitError::failed(why));
     }
 
-    // A container that a service owns stops and starts with that service. This command must start the ownerless ones
-    // itself, so it checks that it can.
+    // Check that this command can restart each container that no service owns. The other containers stop and start with
+    // their services.
     //
-    // But only Podman labels a container with its owner. If a service calls Docker or Podman, and no label names that
-    // service, it may own any of the containers. Then the check is left to `stop_users`, which stops the services
-    // first, and so meets only ownerless containers.
+    // The check is postponed if an owner is unknown. Only Podman labels a container with its owner, so a service that
+    // calls Docker or Podman, and that no label names, may own any of the containers. `stop_users` makes the check
+    // later, when the services have stopped and only ownerless containers are left.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
     let has_labeled_container = |service: &Unit| containers.iter().any(|container| owns(service, container));
     let has_unknown_owner = services.iter().any(|service| !has_labeled_container(service) && calls_engine(service));
@@ -131,8 +131,9 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     names.extend(containers.into_iter().filter_map(|container| container.unit));
     names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
 
-    // A finished job may still count as active (`RemainAfterExit=yes`). It needs no stop, and should not run again. But
-    // if it is a dependent of a service that is stopped, systemd stops it too, and so it must be started again.
+    // A finished job may still count as active (`RemainAfterExit=yes`). Include such a job only if it is a dependent of
+    // an included service: systemd then stops the job too, so it must be started again. Any other finished job needs no
+    // stop, and should not run again.
     //
     // 1. Add the dependents. A daemon that depends on a finished job is found only in this step.
     // 2. Drop all finished jobs.

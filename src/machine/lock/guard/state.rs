@@ -23,7 +23,7 @@ pub(super) struct Guard {
     /// The sids that looked like those of daemons in the latest search. They count as such if the next search agrees.
     pub(super) candidate_sids: BTreeSet<i32>,
     /// The sids that the command's processes had when the command last got a signal, or was ended by one. Orphans with
-    /// these sids do not become daemons.
+    /// these sids do not become daemons: the signal may have ended their parents, so they have not detached on purpose.
     pub(super) kept_sids: BTreeSet<i32>,
     /// The lock is lost. From then on, no orphan becomes a daemon.
     pub(super) is_lost: bool,
@@ -34,7 +34,8 @@ pub(super) struct Guard {
     pub(super) terminal: Option<File>,
     /// The process group to which the guard has given the terminal, in place of the holder's group.
     pub(super) group_given_terminal: Option<i32>,
-    /// The terminal has stopped the holder's group, as by Ctrl-Z. Some programs then stop themselves with `SIGSTOP`.
+    /// The terminal has stopped the holder's group, as by Ctrl-Z. Some programs then stop themselves with `SIGSTOP`, so
+    /// the guard must not take that signal for a deliberate `kill -STOP`.
     pub(super) was_suspended: bool,
 }
 

@@ -1,12 +1,15 @@
-//! Decides why a container of the mount does not run, from what its *engine*, Docker or Podman, says. For example, a
-//! container that its owner has stopped must stay down, but one that has failed for lack of its volume needs a start.
+//! Decides why a container that uses the mount does not run, from what its *engine*, Docker or Podman, says. keelfs
+//! needs the reason to choose whether to start the container. One that its user has stopped must stay down, but one
+//! that has failed for lack of its volume needs a start.
 //!
-//! Such a container is a *subject*, and its *history* is what earlier checks have seen and done. A *workload* is a
-//! container or service that has processes.
+//! Anything that keelfs may restart is a `Subject`. Its `History` is what earlier checks have seen and done.
 //!
-//! The result is a [`SubjectState`], from which the rules choose an action. `NotStarted`: the engine's start may have
-//! failed for lack of the mount. `Stopped`: the container has ended as after an orderly stop. `Crashed`: it has ended
-//! in another way. `Changing`: the engine is starting or stopping it.
+//! The result is a [`SubjectState`], from which the module `rules` chooses an action:
+//!
+//! * `NotStarted`: the engine's start may have failed for lack of the mount.
+//! * `Stopped`: the container has ended as after an orderly stop.
+//! * `Crashed`: it has ended in another way.
+//! * `Changing`: the engine is starting or stopping it.
 
 use super::known::{Discovery, key_of_container};
 use crate::machine::host::engines::{Container, Engine};
@@ -17,8 +20,8 @@ use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
 
 impl Discovery<'_> {
-    /// The subject for a container that has no workload. `None`: it does not use the mount, or is not one that its
-    /// engine starts again.
+    /// The subject for a container that is not among the *workloads*, the running containers and services that keelfs
+    /// has found through their cgroups. `None`: it does not use the mount, or is not one that its engine starts again.
     pub(super) fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of_container(container)?;
         // The other kinds of key are those of containers that a unit or Swarm replaces with new ones.
@@ -35,8 +38,8 @@ impl Discovery<'_> {
             // A job that its restart policy repeats after each success.
             "restarting" if container.exit_code == 0 => SubjectState::Works,
             "restarting" | "stopping" | "removing" => SubjectState::Changing,
-            // keelfs has given up starting the container. keelfs itself may have stopped it before, so an orderly exit
-            // does not show that the owner wants the container down.
+            // keelfs has given up starting the container. That counts as a crash even after an orderly exit, because
+            // keelfs itself may have stopped the container, and not its user.
             _ if history == Some(History::GivenUp) => SubjectState::Crashed,
             // Podman records no error if its restart fails. The mount is a likely cause only if the container is
             // awaited, which means that it ran when the mount failed.
