@@ -1,14 +1,14 @@
 //! The interface of the cluster for all front ends: submit a command, run a query, read bytes.
 //!
-//! A *front end* is a mount, the library, or the gateway. Its [`Proxy`] stands for the replicated file system in the
-//! client's process, and has a session. For example, a mount calls [`Proxy::submit`] for a `write(2)`. With
-//! write-behind, `behind` may queue the command, and reply at once. Otherwise `session` gives the command a sequence
-//! number, and `client` sends it until a node replies. [`Proxy::query`] and [`Proxy::read`] try the cache before they
-//! ask a node.
+//! A *front end* is a mount, the library, or the gateway for a text protocol. Its [`Proxy`] stands for the replicated
+//! file system in the client's process, and has a session. For example, a mount calls [`Proxy::submit`] for a
+//! `write(2)`. The module `session` gives the command a sequence number, and the module `client` sends it until a node
+//! replies. [`Proxy::query`] and [`Proxy::read`] try the cache before they ask a node.
 //!
-//! With write-behind, a client *borrows* inodes from the cluster, so that it can change them in memory. Another client
-//! that needs such an inode *recalls* the delegation, and waits until the queued changes have arrived. A command that
-//! is not queued is *synchronous*: its caller waits for the cluster.
+//! With *write-behind*, the module `behind` may instead queue the command, and reply at once. For that, the client
+//! first *borrows* the inodes: the cluster delegates them to this client alone. Another client that needs such an inode
+//! *recalls* the delegation, and waits until the queued changes have arrived. A command that is not queued is
+//! *synchronous*: its caller waits for the cluster.
 //!
 //! A proxy promises:
 //!
@@ -96,9 +96,11 @@ impl Proxy {
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
 
-    /// This proxy's session. It is opened when first needed, and again after it has ended, with another id: the locks
-    /// and orphans of the earlier session are lost. Call this before opening files: the cluster asks only live sessions
-    /// about orphans.
+    /// This proxy's session. It is opened when first needed. If it has ended, a new one with another id is opened, and
+    /// the locks and orphans of the earlier session are lost.
+    ///
+    /// An *orphan* is a deleted file that may still be open. Before the cluster frees an orphan, it asks only the live
+    /// sessions whether they use it. So call this before opening files.
     pub async fn session(&self, deadline: Instant) -> Result<SessionId, Failure> {
         Ok(self.shared.current.session(deadline).await?.id)
     }
@@ -140,8 +142,8 @@ impl Proxy {
         let _ = self.shared.open_files.set(list);
     }
 
-    /// Wait until the cluster asks about orphans, inodes without a name, that are in use here, and return them. The
-    /// cluster asks about once a second, as long as there are such orphans.
+    /// Wait until the cluster asks about orphans that are in use here, and return them. The cluster asks about once a
+    /// second, as long as there are such orphans.
     ///
     /// A use need not be an open file: a mount also counts an inode that its kernel merely caches. The front end should
     /// end such uses of the returned orphans with [`Proxy::closed`], so that the cluster can free them.

@@ -2,8 +2,9 @@
 //! affects only the speed, not the results.
 //!
 //! A client can queue its changes only after it has *borrowed* the inodes, which takes a log entry, the *grant*. The
-//! [policy](super::policy) normally borrows only for a client that has been busy for a while. But a quiet web site, for
-//! example, makes a few changes for each page, a *burst*, and is then idle again.
+//! [policy](super::policy) normally borrows only for a client that has kept making changes for a while. But a quiet web
+//! site, for example, makes a few changes for each page, a *burst*, and is then idle again. By that rule alone, its
+//! changes would rarely be queued.
 //!
 //! So the client watches each burst. A burst *pays* if a grant at its start would have saved time: it has several
 //! changes in quick succession, and no call that had to wait for the cluster anyway. The client remembers at which

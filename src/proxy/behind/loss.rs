@@ -1,13 +1,16 @@
-//! What a client does when the cluster accepts no more of its queue.
+//! What a client does when the changes that it has queued can no longer reach the cluster.
+//!
+//! With write-behind, the cluster *delegates* inodes to a client. The client changes them in its *shadow*, an in-memory
+//! copy, and queues the changes to send them later.
 //!
 //! For example, a mount is cut off for so long that its session ends, with 20 changes still queued. Their system calls
-//! have succeeded long ago, but the changes are now *lost*. The client drops the queue, and also the *shadow*, its
-//! in-memory copy of the delegated inodes. Then it reports the loss to the cluster in a new session.
+//! have succeeded long ago, but the changes are now *lost*. The client drops the queue and the shadow. Then it reports
+//! the loss to the cluster in a new session.
 //!
 //! * The queue is never sent again in a new session. The delegation has ended with the old session, so other clients
 //!   may already have read the files without these changes. Reads leave no trace, so nobody can rule that out.
 //! * The client continues, but a program must not build on changes that nobody else will see. So the changes and syncs
-//!   of the affected programs fail. Only the front end can tell its [programs](super::Programs) apart.
+//!   of the affected programs fail. The front end, such as a mount, says which [programs](super::Programs) those are.
 
 use super::calls::WriteBehindClient;
 use super::holder::Holder;
@@ -70,17 +73,17 @@ impl WriteBehindClient {
                 "up to {changes} changes are lost, the last ones that programs have made, because {why}; restart those \
                  programs, and repeat their work. `keelfs status` names the files"
             );
-            // The front end has got the attributes of all borrowed inodes from the shadow. Tell it to accept the
-            // cluster's attributes of these inodes from now on, even if those are older.
+            // The front end has got the attributes of all delegated (`borrowed`) inodes from the shadow. Tell it to
+            // accept the cluster's attributes of these inodes from now on, even if those are older.
             let borrowed = holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
             if let Some(programs) = self.programs.get() {
                 programs.note_lost(&changed, &borrowed);
             }
         }
 
-        // The cache gives no answers about what a queued change touches. End that for the unsent changes; the sender
-        // does the same for the requests in flight. The front end must drop all that it has cached, because answers of
-        // the shadow may show the lost changes.
+        // While a change is queued, the cache gives no answers about the inodes and names that it touches. Lift that
+        // block for the unsent changes; the task that sends the queue lifts it for the requests in flight. The front
+        // end must also drop all that it has cached, because answers of the shadow may show the lost changes.
         let touched = holder.discard_queue_and_delegation();
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(touched);

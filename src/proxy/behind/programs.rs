@@ -1,9 +1,8 @@
-//! How write-behind learns from a front end which programs have lost changes.
+//! The trait by which a front end, such as a mount, tells the client's proxy which programs have lost changes.
 //!
 //! With write-behind, a change completes when it is queued, and is *durable* only when the cluster has confirmed it. If
-//! the session ends in between, the change is *lost*, and the later changes of its program
-//! [must fail](super::loss). The proxy sees only threads. The front end, such as a mount, knows to which program each
-//! thread belongs.
+//! the session ends in between, the change is *lost*, and the later changes of its program [must fail](super::loss).
+//! The proxy knows only the thread that makes a call. The front end knows to which program each thread belongs.
 
 use futures_util::future::BoxFuture;
 use keelfs_fs::Ino;

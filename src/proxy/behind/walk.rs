@@ -7,9 +7,9 @@
 //! `top`, which has the subdirectories `a`, `b` and `c`. It lists `a`, removes the files there, and lists `b`. At the
 //! first change in `b`, the client predicts `c` too.
 //!
-//! If a client dies, other clients must wait for what it has borrowed. So a prediction needs evidence. In the example,
-//! `c` is predicted only because the program has changed most files below `a`, and has then gone on to `b`. A program
-//! that stays inside `a` never borrows `b` or `c`.
+//! Borrowing too much does harm: if the client dies, other clients must wait for those inodes. So a prediction needs
+//! evidence. In the example, `c` is predicted only because the program has changed most files below `a`, and has then
+//! gone on to `b`. A program that stays inside `a` never borrows `b` or `c`.
 
 use super::policy::IDLE_TIME;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -19,8 +19,8 @@ use std::time::Instant;
 
 /// For each file that a program has changed, at most so many inodes are borrowed ahead.
 const AHEAD_PER_CHANGE: usize = 8;
-/// Only this many levels, from the top, are searched for the parent of a directory. So at most one more level is
-/// remembered, and a directory below that level begins a new walk.
+/// Bounds the depth of a walk. The parent of a directory is searched only in this many levels from the top, so a deeper
+/// directory begins a new walk.
 const DEPTH_MAX: usize = 64;
 /// The most files and subdirectories that are remembered of one directory.
 const ENTRIES_MAX: usize = 4096;

@@ -5,15 +5,15 @@
 //! the same test to the other nodes. If the node in use fails the test, the first node that has passed it is the
 //! *substitute*.
 //!
-//! An ordinary client then uses the substitute for all requests. A client that runs inside the process of a node always
-//! has that node as its node in use. Only its reads go to the substitute, and only for some time: a *detour*.
+//! An ordinary client then uses the substitute for all requests. But a client inside the process of a node never leaves
+//! that node. It sends only its reads to the substitute, and only for some time. That is called a *detour*.
 //!
 //! In two cases, a client keeps waiting for a lagging node:
 //!
 //! * No other node passes the test, for example because the client reaches only one node, through a tunnel.
-//! * The client's certificate is scoped to a directory. A node normally allows a file by its path, but a file that is
-//!   deleted and still open has no path. The node in use allows such a file because it remembers that the client has
-//!   used the file (`server/scoped/orphans.rs`). At any other node, the client would lose the file.
+//! * The client's certificate is scoped to a directory. At another node, such a client would lose access to the deleted
+//!   files that it still has open. A node checks the scope by a file's path, and a deleted file has none. Only the node
+//!   in use remembers that the client has used the file (`server/scoped/orphans.rs`).
 
 use super::parts::Substitute;
 use super::{Client, Route};

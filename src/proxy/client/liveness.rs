@@ -1,9 +1,9 @@
-//! Notices that the node in use has fallen silent.
+//! Notices that the node to which a client sends its requests, the *node in use*, no longer responds.
 //!
-//! A machine that loses its power or its cable closes no connection, so a request to it would wait for the whole time
-//! of a try. To notice that sooner, a task asks the node in use for the members every second. When the response is
-//! late, the task *probes* all nodes with the same request. If only other nodes answer, the client moves to the first
-//! of them, and the requests in flight to the silent node are sent again.
+//! A machine that loses its power or its cable closes no connection, so a request to it would wait until its timeout.
+//! To notice that sooner, a task asks the node in use for the members every second. When the response is late, the task
+//! *probes* all nodes with the same request. If only other nodes answer, the client moves to the first of them, and the
+//! requests in flight to the silent node are sent again.
 //!
 //! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
 //! or cut keeps its requests in flight.
@@ -37,8 +37,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
-        // With write-behind, a client names its `holder_session` in reads of files. This task reads no files, so it
-        // leaves that session unset.
+        // `holder_session` matters only for reads of files, and this task reads none.
         let client = Client { inner, holder_session: Arc::default() };
         // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
         // by itself, and is cancelled when the request ends.

@@ -19,9 +19,9 @@
 //! * A command is executed at most once, because all its tries have the same session and sequence number.
 //! * A failed call says what is known. If any try of a command may have been executed, the failure is
 //!   [`Failure::Unknown`]. After [`Failure::NoMajority`], the command will never be executed.
-//! * A command is not executed late. Each try names the newest cluster time that the client has heard of, and the
-//!   leader refuses the try as *late* if that time is too old. The client then tries again with a newer time, but only
-//!   while the [program that waits](caller) is alive.
+//! * A command is not executed long after its program has died. Each try carries the newest *cluster time*, the
+//!   leader's clock, that the client has heard of. The leader refuses the try as *late* if that time is too old. The
+//!   client then tries again with a newer time, but only while the [program that waits](caller) is alive.
 //! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
 //!   [falls silent](liveness), or if a read finds that it [lags](lag).
 //!
@@ -169,9 +169,8 @@ impl Client {
                 biased;
                 tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_repeat_elsewhere => Err(TryError::Unknown),
-                // Giving up a try makes the call uncertain, and this branch is then disabled. So a call gives up at
-                // most one try for lag. Otherwise, wrong results of the test for lag could interrupt a long read
-                // forever.
+                // A call gives up at most one try for lag: that makes the call uncertain, which disables this branch.
+                // Otherwise wrong results of the test for lag could interrupt a long read forever.
                 () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
             };
             if is_large_command && self.may_be_late(&tried, heard_before_try) {
@@ -182,9 +181,9 @@ impl Client {
                 Ok((response, body)) => {
                     return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
-                // Another client holds a delegation that this request needs, and has not given it back yet. The node is
-                // not at fault, so stay with it. The pause stays short, because during a longer pause the other client
-                // could get a new delegation.
+                // The request needs an inode that is delegated to another client for write-behind, and not given back
+                // yet. The node is not at fault, so stay with it. The pause stays short, because during a longer pause
+                // the other client could get a new delegation.
                 Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
                     progress.failing_since = None;
                     sleep_until((begun + PAUSE_MIN).into()).await;
@@ -240,7 +239,8 @@ impl Client {
             TryError::NotLeader { leader: Some((_, address)) } => progress.redirect = Some(Route::Remote(address)),
             TryError::NotLeader { leader: None } | TryError::Late => {}
             TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. } => match target {
-                // The node of this process cannot be left. But if it is a witness, it names a data node to try.
+                // The node of this process cannot be left. But if it is a witness, which lacks the contents of files,
+                // it names another node to try.
                 Route::Local(server) => progress.redirect = server.data_node().map(Route::Remote),
                 Route::Remote(_) => self.leave(target),
             },

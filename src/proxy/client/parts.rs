@@ -21,9 +21,9 @@ use tokio::sync::{Notify, watch};
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<ClientParts>,
-    /// With write-behind, the cluster delegates inodes to a session, their *holder*. A read of such an inode makes the
-    /// holder give the inode back, unless the read says that it comes from the holder. So this client's reads carry the
-    /// number of the session in which it has last asked for a delegation. 0: it has never asked.
+    /// The session in which this client has last asked for a delegation; 0 if it has never asked. With write-behind,
+    /// the cluster delegates inodes to a session, their *holder*, and a read of such an inode normally ends the
+    /// delegation. So this client's reads name the session, to show that they come from the holder itself.
     pub(crate) holder_session: Arc<AtomicU64>,
 }
 

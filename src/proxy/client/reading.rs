@@ -1,4 +1,6 @@
-//! How a client with a lease reads a file. The first of these sources that has the bytes serves the read:
+//! How a client reads a file while it has a *lease*: a node's promise to tell the client of all changes by others.
+//!
+//! The first of these sources that has the bytes serves the read:
 //!
 //! 1. the [cache](super::contents);
 //! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
@@ -7,9 +9,9 @@
 //! 4. a linearizable read at the node of the lease.
 //!
 //! For example, a database reads page 1, writes page 7, and reads page 3 before the write has its reply. A linearizable
-//! read would wait at the node until the write is durable. But the lease tells the client of all changes by others, so
-//! the client knows that only page 7 has changed since the fetch of page 1. Every state of the node from that fetch on
-//! has the same page 3, and step 3 gets the page at once.
+//! read would wait at the node until the write is durable. But thanks to the lease, the client knows that only page 7
+//! has changed since the fetch of page 1. Every state of the node from that fetch on has the same page 3, and step 3
+//! gets the page at once.
 //!
 //! Each read also returns a [`Head`]: the version and the size of the file.
 

@@ -39,6 +39,8 @@ impl Proxy {
     /// As [`Proxy::read`], with a choice of freshness. Also returns the version and size of the file. All bytes are of
     /// that version, even if they came in several responses. If the file changes during each attempt, this is refused
     /// as `VersionMismatch`.
+    ///
+    /// The large future is boxed and this function is never inlined, so that other crates do not compile it again.
     #[inline(never)]
     pub fn read_as(
         &self,
@@ -57,7 +59,7 @@ impl Proxy {
     }
 
     /// Read what the cluster has, regardless of queued changes: under the lease if possible, and otherwise from any
-    /// node.
+    /// node. Boxed and never inlined for the same reason as `read_as`.
     #[inline(never)]
     fn read_cluster(
         &self,
@@ -78,8 +80,8 @@ impl Proxy {
 
             // The read under the lease was impossible, or has failed. A read from any node is as fresh, but uncached.
             //
-            // Try again while the file changes during the read, but only for half of the time. An attempt that runs
-            // into the deadline fails as if the cluster did not answer, which is the wrong error for a busy file.
+            // Try again while the file changes during the read, but only for half of the time. Otherwise the last
+            // attempt would run into the deadline, and the error would blame the cluster instead of the changing file.
             let retry_until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
                 // The future is boxed because it is large, and a read from memory does not need it.

@@ -1,9 +1,10 @@
 //! The task that keeps a proxy's session alive, and answers the cluster's questions about orphans and open files.
 //!
 //! The cluster ends a session that stays silent. So this task regularly sends the command `KeepAlive`, a *renewal*. The
-//! same command reports unused orphans. For example, another mount deletes a file. Within a second, this task learns
-//! the orphan's number from its node (`GetOrphans`), finds that no program here has it open, and sends a `KeepAlive`
-//! with that inode. When all sessions have done so, the cluster frees the file.
+//! same command reports unused *orphans*: deleted files that the cluster keeps because a program may have them open.
+//! For example, another mount deletes a file. Within a second, this task learns the orphan's number from its node
+//! (`GetOrphans`), finds that no program here has it open, and sends a `KeepAlive` with that inode. When all sessions
+//! have done so, the cluster frees the file.
 //!
 //! The node sends the orphans in pages, ordered by inode number. A *pass* goes through all pages, with one round of the
 //! loop in [`run`] for each page.
@@ -45,9 +46,9 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
         }
         let Some(shared) = proxy.upgrade() else { return };
 
-        // If there is no session, the renewal below opens one. A proxy that has never had a session does without one,
-        // until it has inodes in use. Then it needs a session: the cluster frees a deleted file as soon as all sessions
-        // have reported it as unused, and would not wait for a proxy without a session.
+        // If there is no session, the renewal below opens one. That is put off for a proxy that has never had a
+        // session, until it has inodes in use. From then on it needs a session, or else the cluster would free a
+        // deleted file without asking this proxy.
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             SessionState::Closed => return,

@@ -13,7 +13,7 @@ use super::state::Holder;
 use keelfs_fs::{Attributes, Timestamp};
 
 impl Holder {
-    /// Give later changes later times than these attributes have, which a program has got.
+    /// Record that a program has seen these attributes, so that later changes get later times.
     pub fn advance_seen_time(&mut self, inode: &Attributes) {
         if inode.ctime <= self.latest_seen_time {
             return;
@@ -21,8 +21,8 @@ impl Holder {
         // Without a delegation, the leader's time is unknown. `next_time` then checks the remembered time later.
         let now = self.delegation.as_ref().map(Delegation::time);
         let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
-        // A ctime never decreases, and so stays far ahead after a change under a wrong clock. Such a time must not
-        // spread to other files, so the mtime is the second choice.
+        // Remember the ctime, or the mtime if the ctime is far ahead. A ctime never decreases, so it stays far ahead
+        // after one change under a wrong clock, and such a time must not spread to other files.
         if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
             self.latest_seen_time = self.latest_seen_time.max(time);
         }

@@ -25,8 +25,9 @@ pub(crate) enum RenewalKind {
 #[derive(PartialEq, Eq)]
 pub(crate) enum LeaseStatus {
     Extended,
-    /// One of this client's own commands has got no reply. The node sends no invalidations for own commands, so that
-    /// command may take effect unnoticed. Only a new lease is safe again, because it outdates all earlier answers.
+    /// One of this client's own commands has got no reply. That command may still take effect, and the cache would not
+    /// notice, because the node sends no invalidations for a client's own commands. So the lease is not extended. The
+    /// client must begin a new lease, which outdates all earlier answers.
     Abandoned,
 }
 
@@ -68,8 +69,9 @@ impl Cache {
         LeaseStatus::Extended
     }
 
-    /// Tell the front end, such as a mount, which has caches of its own. `on_drop` is for all changes, and
-    /// `on_change_by_other` only for those that may come from another client, as every change in a renewal may.
+    /// Tell the front end, such as a mount, which has caches of its own. The front end has two callbacks: `on_drop` for
+    /// all changes, and `on_change_by_other` for those that may come from another client. Every change in a renewal may
+    /// come from another client, so both are called.
     fn report_change_by_other(&self, touched: Touched) {
         let objects = match touched {
             Touched::Only([]) => return,
