@@ -1,8 +1,8 @@
 //! Views: states that this node keeps for clients that read a whole tree as of one log entry, such as backups.
 //!
 //! A state consists of persistent maps, which share their unchanged parts with newer states. So a view costs memory
-//! only for what changes while it is kept. The log also keeps the bodies to which a view refers, even if their files
-//! are deleted meanwhile ([`crate::storage::housekeeping`]).
+//! only for what changes while it is kept. The data of files is in the log, as the *bodies* of entries. The log keeps
+//! the bodies to which a view refers, even if their files are deleted meanwhile ([`crate::storage::housekeeping`]).
 //!
 //! A client may disappear without ending its view. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`],
 //! and the number of views is limited. When the disk is full, all views end, so that their bodies can be freed. A
@@ -41,10 +41,9 @@ impl Views {
     /// there are too many views.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
-        // The task that frees bodies first reads the newest state, then takes the lock to read the views, and spares
-        // the bodies to which any of these states refers. If this function read its state before taking the lock, a
-        // file could be deleted in between, and the task could free the file's bodies without seeing the new view. So
-        // the state is read under the lock, which leaves two cases, both safe:
+        // Read the state only under the lock, so that no body of the new view can be freed. The task that frees bodies
+        // first reads the newest state, then takes the lock to read the views, and spares the bodies to which any of
+        // these states refers. That leaves two cases, both safe:
         // * The task gets the lock after this function, and finds the new view.
         // * The task had the lock before, so its state is not newer than the view. A body that was dead in the task's
         //   state is dead in the view too.

@@ -1,9 +1,10 @@
 //! Which committed entries may be applied and shown.
 //!
-//! A holder of a lease answers reads from memory, so no entry may become visible before the holder has *heard* it: has
-//! stopped giving answers that the entry outdates. For example, entry 45 is committed, but node 2 has a lease and has
-//! reported only entry 43 as heard. The leader then *announces* the entries up to 43, which lets all nodes apply them.
-//! The entries 44 and 45 wait for the next report of node 2, or for the end of its lease.
+//! A node with a lease, a *holder*, answers reads from its own memory. So no entry may become visible before each
+//! holder has *heard* the entry, which means that the holder no longer gives answers that the entry outdates. For
+//! example, entry 45 is committed, but node 2 has a lease and has reported only entry 43 as heard. The leader then
+//! *announces* the entries up to 43, which lets all nodes apply them. The entries 44 and 45 wait for the next report of
+//! node 2, or for the end of its lease.
 
 use super::holders::HolderId;
 use super::table::LeaseTable;
@@ -25,16 +26,16 @@ impl Leases {
     }
 
     /// Like [`Leases::announce`], for the commit index in a message to a follower. `None`: the term of the announced
-    /// entry is unknown.
+    /// entry is unknown, so the message has no commit index.
     ///
     /// The message needs the announced entry's whole log id, and a wrong term would make the follower delete a good
     /// entry. But only the term of `committed` is at hand. For example, the leader's term began with entry 40, and
     /// entry 45 is committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is
     /// announced, its term is unknown.
     ///
-    /// Normally no holder keeps the announcement as far back as entry 39: the leases of earlier terms have ended before
-    /// the election, and a new holder counts as having heard the leader's whole log, which includes entry 40. Only a
-    /// broken clock can keep a lease of an earlier term alive.
+    /// That last case arises only if a broken clock keeps a lease of an earlier term alive. Otherwise every holder has
+    /// heard at least entry 40: the leases of earlier terms have ended before the election, and a new holder counts as
+    /// having heard the leader's whole log.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut table = self.table.lock();
@@ -101,7 +102,7 @@ impl LeaseTable {
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
         // This node's own clients must have heard the entries too.
         let heard_here = if self.clients.any_has_lease(now) { self.heard(now) } else { committed };
-        // The deliberate bug announces entries that the holders have not heard.
+        // A deliberate bug that the tests must find: entries are announced before the holders have heard them.
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
             committed
         } else {

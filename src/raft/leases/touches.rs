@@ -1,15 +1,16 @@
 //! The entries that this node has received and not applied yet, and what they touch.
 //!
-//! A node needs this knowledge to tell its clients what to drop from their caches, and to recognize the reads for which
-//! its own state is too old. To *examine* an entry is to find the *objects*, inodes and names, that it touches. Most
-//! commands name them: a write touches its inode.
+//! An entry *touches* the inodes and names, here called *objects*, that it may change. A node needs to know them to
+//! tell its clients what to drop from their caches, and to recognize the reads for which its own state is too old. So
+//! the node *examines* each entry: it finds those objects. Most commands name them: a write touches its inode.
 //!
 //! But for some commands, such as an expiry or the end of a session, the objects depend on the state before the entry.
 //! For example, entry 41 adds a hard link to a file, and entry 42 expires the file, which removes all its names. So
-//! entry 42 can be examined only with the state after entry 41. But entry 41 is applied only when all holders of a
-//! lease have heard it, so waiting for that state would cost one round trip for each such entry. Instead the node
-//! *previews* the state: it applies entry 41 to a copy of the *published* state, the one that queries read. No reader
-//! sees the copy ([`Preview`]). Cost: entry 41 is applied twice.
+//! entry 42 can be examined only with the state after entry 41. Waiting for that state would cost one round trip for
+//! each such entry, because entry 41 is applied only after all nodes with a lease have confirmed it to the leader.
+//!
+//! Instead the node *previews* the state: it applies entry 41 to a copy of the *published* state, the one that queries
+//! read. No reader sees the copy ([`Preview`]). Cost: entry 41 is applied twice.
 
 use super::clients::{RequestId, Touched, TouchedObjects};
 use crate::base::types::{Entry, Stamped, body_length, entry_id};
@@ -30,9 +31,8 @@ const PREVIEW_ENTRIES_MAX: usize = 256;
 pub struct Touches {
     /// The last entry in this node's log.
     pub received: Option<EntryId>,
-    /// On a leader, the index of the first entry of its term. Only leaders use this: on other nodes it may be wrong,
-    /// because a restart resets it, and a truncation does not correct it. A new leader corrects it by the entry with
-    /// which it begins its term.
+    /// The index of the first entry of the current term. The value is correct on a leader, because a leader begins its
+    /// term by appending an entry. On other nodes it is unused, and may be wrong after a restart or a truncation.
     pub first_of_term: u64,
     /// The entries that are not examined yet, oldest first. The first of them waits for the state before it, and the
     /// later ones wait for their turn.
@@ -280,7 +280,8 @@ impl ReceivedEntry {
         let Some(Stamped { request, .. }) = self.stamped.as_deref() else {
             return Examination::Done(Touched { index, objects: TouchedObjects::Listed(Vec::new()), request: None });
         };
-        // The client that sent the command works out these objects itself. Naming its request spares it the message.
+        // The command alone tells what it touches, so the client that sent it knows these objects already. `request`
+        // identifies that client, so that it is not told again.
         if let Some(objects) = request.command.touched() {
             let id = RequestId { session: request.session, sequence: request.sequence };
             return Examination::Done(Touched { index, objects: TouchedObjects::Listed(objects), request: Some(id) });
@@ -297,7 +298,8 @@ impl ReceivedEntry {
             // The entry was applied before it could be examined, so the state before it is gone.
             Ordering::Less => TouchedObjects::Anything,
         };
-        // The sender cannot work out these objects. Without a `request`, it is told of them like any other client.
+        // The client that sent the command cannot know these objects. Without a `request`, it is told of them like any
+        // other client.
         Examination::Done(Touched { index, objects, request: None })
     }
 }

@@ -1,4 +1,5 @@
-//! A node that is too full to catch up frees the bodies of files that were deleted or overwritten in the meantime.
+//! A node that is too full to catch up frees the data of files that were deleted or overwritten in the meantime. File
+//! data is stored in the log, as the *bodies* of the entries that wrote it.
 //!
 //! Such a node cannot accept the entries that delete the files, and has no space for the new contents beside the old
 //! ones. So it asks the leader which of its bodies are *dead*: no file refers to them in the leader's applied state.
@@ -47,7 +48,8 @@ pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
 
 /// On the leader: the disk space of the live bodies from the index `from` on.
 pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
-    // A leader that is a witness has freed most bodies. For those, it counts only the bytes that files use.
+    // The leader may be a witness, a voter that frees the bodies which enough other nodes have. It does not know the
+    // length of a freed body, and counts only the bytes that files use.
     let body_bytes = |index: LogIndex| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index));
     state.live_bodies(from).map(body_bytes).sum()
 }
@@ -90,9 +92,9 @@ async fn free(parts: &Parts) -> io::Result<u64> {
         dead.clear();
     }
 
-    // The install of a Raft snapshot fetches only the bodies that the log lacks, and then replaces the state. So during
-    // an install, no body may disappear, and `needs_body` would judge by a state that is about to be replaced. The
-    // install holds this lock from its beginning, so taking the lock waits until no install runs.
+    // Wait until no Raft snapshot is being installed: an install holds this lock from its beginning. During an install,
+    // no body may be freed, because the install fetches only the bodies that the log lacks. And `needs_body` would
+    // judge by a state that is about to be replaced.
     let space = parts.space.clone().lock_owned().await;
     // First free the dead bodies that this node's own, older state does not need either.
     let (needed_here, unneeded): (Vec<u64>, Vec<u64>) =

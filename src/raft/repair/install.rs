@@ -1,9 +1,10 @@
 //! How a follower receives and installs a Raft snapshot of the leader.
 //!
 //! A follower gets a Raft snapshot when it lacks entries that the leader has purged. The leader sends the state in
-//! parts of bounded size, the *items*. The state refers to bodies but does not contain them, so the follower fetches
-//! those itself. Below, the left side shows the leader's messages, and the right side what a task of the follower does.
-//! The leader then polls for the result.
+//! parts of bounded size, the *items*. The state does not contain the data of files, but only refers to the *bodies* of
+//! the log entries that wrote that data. The follower fetches those bodies itself. Below, the left side shows the
+//! leader's messages, and the right side what a task of the follower does. After `end`, the leader polls for the
+//! result.
 //!
 //! ```text
 //! begin ─ items ─ items ─ … ─ end │ import: each item becomes a part of the state at once
@@ -27,11 +28,13 @@
 //!    the body is dead, and frees it.
 //! 2. The power fails before the leader has recorded durably that entry 90 is committed. The leader restarts with a
 //!    state before entry 90, and sends a Raft snapshot in which the file still exists.
-//! 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness. So the install fails.
+//! 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness, a voter that keeps few
+//!    bodies. So the install fails.
 //! 4. The leader would call the body dead again after applying entry 90. But first it must commit an entry, and its
 //!    majority may need this node, which still waits for the body.
 //!
-//! If such a body is missing because of damage, reads and the scrub repair it, as they do without a transfer.
+//! The body of an applied entry may also be missing because of damage. Reads and the scrub, the periodic check of
+//! stored data, repair that, as they do without a transfer.
 //!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but keeps the bodies that have arrived.
@@ -230,9 +233,10 @@ async fn install(
     // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
     let first_unapplied = LogIndex(parts.published.applied().0 + 1);
-    // An entry that is not applied here may be uncommitted, and the install may truncate it with its body. That also
-    // holds for entries that a leader appends meanwhile. So at these indexes, a body is fetched even if the log has an
-    // entry with a body. A fetched body is stored apart from any entry, and survives a truncation.
+    // For entries that are not applied here, fetch the body even if the log has an entry with a body at that index.
+    // Such an entry may be uncommitted, and the install may truncate it with its body. The range has no end, because
+    // the same holds for entries that a leader appends meanwhile. A fetched body is stored apart from any entry, and
+    // survives a truncation.
     let maybe_uncommitted = first_unapplied.0..u64::MAX;
     // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
@@ -244,7 +248,8 @@ async fn install(
     let reported_dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // The first comment of this file says why the bodies of applied entries are not fetched.
+    // `may_lack` lists the bodies whose absence must not fail the install: the dead ones, and those of applied entries
+    // (see the first comment of this file).
     let mut may_lack = reported_dead;
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {

@@ -1,4 +1,5 @@
-//! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which bodies are damaged.
+//! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which *bodies* are damaged. A
+//! body is the file data in a log entry.
 //!
 //! The scrub verifies all stored data in one *pass* after the other. A pass over a terabyte takes days, so it must not
 //! begin again at each start. And a restart must not end the warning about damage that is not repaired.

@@ -1,4 +1,4 @@
-//! Who has changed what in the last seconds.
+//! Finds out which clients have changed which files in the last seconds, for reports such as `keelfs top`.
 //!
 //! Decision: the node keeps no counters, but reads the last entries of its log when somebody asks. So a change costs
 //! nothing more, and every node knows the changes of all clients, whatever their release. Cost: clients that only read
@@ -31,8 +31,9 @@ impl Replica {
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
         // `newest` has the cluster time of the last applied command, and the instant at which this node applied it.
         let Some(newest) = self.parts.published.last_stamp() else { return (Vec::new(), WINDOW) };
-        // Only entries advance the cluster time, so it does not tell how long ago an entry was made. This node's clock
-        // adds the rest: if `newest` was applied 2 s ago, an entry stamped 1 s before `newest` is 3 s old.
+        // An entry's age has two parts, because the cluster time advances only with entries: the cluster time from the
+        // entry to `newest`, and the time on this node's clock since `newest`. For example, if `newest` was applied 2 s
+        // ago, an entry stamped 1 s before `newest` is 3 s old.
         let newest_age = newest.at.elapsed();
         let age_of = |cluster_ns: u64| newest_age + Duration::from_nanos(newest.cluster.0.saturating_sub(cluster_ns));
 

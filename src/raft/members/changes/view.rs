@@ -46,7 +46,8 @@ pub struct MembershipView {
     pub lacking_bytes: BTreeMap<NodeId, u64>,
     /// The members that have run at least once: the state has recorded a start of their process.
     pub started: BTreeSet<NodeId>,
-    /// The members that free all bodies up to a log index, the *horizon*. The other members are *data nodes*.
+    /// The members that free the file data (the *bodies*) of all entries up to a log index, the *horizon*. The other
+    /// members are *data nodes*.
     pub witnesses: BTreeSet<NodeId>,
     /// The data nodes that *cover* the horizon: they are known to have all needed bodies up to that index.
     pub covering: BTreeSet<NodeId>,

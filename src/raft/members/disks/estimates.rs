@@ -1,7 +1,7 @@
 //! How much space the leader expects each member to have.
 //!
-//! The leader [refuses a command](super) that would not fit on the disks before proposing it, so that no change is left
-//! half done. For that, it must predict the space of the other members.
+//! Before it proposes a command, the leader [checks that the command fits](super) on the disks, so that no change is
+//! left half done. For that, it must predict the space of the other members.
 //!
 //! In each response to an append, a follower reports how many bytes it can still write (`free`), and its last durable
 //! entry when it measured that (`durable`). From the free bytes, the leader subtracts the later entries of its own log,
@@ -12,6 +12,8 @@
 //!
 //! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB
 //! at most).
+//!
+//! A *witness* is a voter that keeps the contents of files only until enough other nodes, the *data nodes*, have them.
 
 use super::{Disks, FULL_BYTES, SILENT_AFTER};
 use crate::members::catching_up::BEHIND_BYTES;

@@ -1,4 +1,4 @@
-//! What the leader does with a command that makes the tree grow ([`keelfs_fs::Command::grows`]).
+//! How the leader decides whether the disks have space for a command that adds data ([`keelfs_fs::Command::grows`]).
 //!
 //! The state machine cannot refuse a command for lack of space, because the replicas' disks differ. So the leader
 //! decides before it proposes the command, by its [estimates](super::estimates) of the voters' space:
@@ -10,10 +10,10 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! *Witnesses* vote, but free the bodies that enough other nodes, the *data nodes*, have. They need one more rule.
+//! *Witnesses* vote, but free the file data that enough other nodes, the *data nodes*, have. They need one more rule.
 //! Suppose that the voters are the leader, a data node that is far behind, and a witness:
 //!
-//! 1. The witness may free bodies only when both data nodes have them. So its disk becomes full.
+//! 1. The witness may free data only when both data nodes have it. So its disk becomes full.
 //! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.
 //! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its
 //!    *reserve*, the space that the log has set aside for a full disk.

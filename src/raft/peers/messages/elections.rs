@@ -37,8 +37,9 @@ pub struct Transfer {
     pub last: Option<EntryId>,
 }
 
-/// The response to a [`Transfer`]. It is an enum because earlier releases also send variants that say why they refuse a
-/// transfer. Here such a response fails to decode, and so is an error like any other failed request.
+/// The response to a [`Transfer`]. Earlier releases define further variants, which say why a transfer is refused, so
+/// the type remains an enum. This release fails to decode those variants, and treats that like any other failed
+/// request.
 #[derive(Serialize, Deserialize)]
 pub enum Transferred {
     Accepted,

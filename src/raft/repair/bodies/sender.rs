@@ -1,4 +1,4 @@
-//! Responds to a peer that asks for bodies.
+//! Responds to a peer that asks for *bodies*: the file data that log entries carry after their commands.
 //!
 //! A peer asks when it has received a Raft snapshot, which only refers to bodies, or when one of its own bodies is
 //! damaged ([`super`]). For each body, the response has the bytes, or says that the body cannot be read, or that it is

@@ -1,9 +1,11 @@
 //! What the leader remembers while it defragments, and the policy that follows from it.
 //!
-//! Small writes split a file into many extents. To [defragment](super) it, the leader *rewrites* a range: it copies the
-//! data into the body of one new entry. From time to time, a *scan* looks for such ranges. While a disk is short of
-//! space, the leader also *evacuates* bodies: it rewrites the little that files still use of a body, so that the whole
-//! body can be freed.
+//! File data stays in the log, in the *body* of the entry that wrote it. So small writes scatter a file over many
+//! bodies, in pieces called *extents*. To [defragment](super) the file, the leader *rewrites* a range: it copies the
+//! data into the body of one new entry. From time to time, a *scan* looks for such ranges.
+//!
+//! While a disk is short of space, the leader also *evacuates* bodies: it rewrites the little that files still use of a
+//! body, so that the whole body can be freed.
 //!
 //! The [`RewritePolicy`] decides what is worth a rewrite. It needs to know which files are still being written, which
 //! bodies cannot be read, and whether disks and memory have room.
@@ -14,7 +16,7 @@ use keelfs_fs::fragmentation::{FragmentationTracker, RewritePolicy, SpareCapacit
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A file is *idle* if it has not been written for so long. Otherwise it is *busy*.
+/// A file is *idle* if it has not been written for so long.
 pub(super) const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// What a leader remembers between its rewrites. The next leader begins anew.
@@ -48,8 +50,8 @@ pub(super) struct Rewriter<'a> {
     pub(super) unreadable: BTreeSet<LogIndex>,
     /// The applied entry after the last rewrite. Its distance to the next rewrite tells how much clients have written.
     pub(super) last_rewrite: LogIndex,
-    /// The bytes of busy files that may be rewritten without a pause. Each byte that clients write adds one, up to a
-    /// limit ([`super::pace`]).
+    /// The bytes of recently written files that may be rewritten without a pause. Each byte that clients write adds
+    /// one, up to a limit ([`super::pace`]).
     pub(super) credit_bytes: u64,
 }
 
@@ -70,7 +72,7 @@ impl Rewriter<'_> {
             tracker: FragmentationTracker::default(),
             scanned: ScannedAt::default(),
             next_scan: now,
-            // A new leader does not know when files were written. With the index 0, all are busy for `IDLE_TIME`.
+            // A new leader does not know when files were written. With the index 0, none is idle for `IDLE_TIME`.
             applied_history: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
             spare_memory: 0,

@@ -1,9 +1,14 @@
 //! The task of housekeeping, and what it remembers from one round to the next.
 //!
-//! Without [housekeeping](super), the log would only grow. In each *round*, the task checks whether one of three steps
-//! is due: to write a Raft snapshot (here just *snapshot*), to *purge* the entries that the snapshot covers, which
-//! leaves their bodies, and to *reclaim* the space of the bodies to which no file refers. What is due depends on when
-//! each step last ran, on the free space, and on whether writes have paused. [`LastRounds`] remembers these facts.
+//! Without [housekeeping](super), the log would only grow. In each *round*, the task checks which of three steps is
+//! due:
+//!
+//! 1. Write a Raft snapshot, here just called a *snapshot*.
+//! 2. *Purge* the entries that the snapshot covers. Their *bodies*, which hold the data of files, stay on the disk.
+//! 3. *Reclaim* the space of the bodies to which no file refers.
+//!
+//! What is due depends on when each step last ran, on the free space, and on whether writes have paused. [`LastRounds`]
+//! remembers these facts.
 
 use crate::base::settings::Tuning;
 use crate::parts::Parts;
@@ -35,9 +40,9 @@ pub(super) struct LastRounds {
     /// Since when a snapshot has been due, if one is. With a large state, each node waits for its own slot of time to
     /// write a snapshot, so that the nodes are not all slowed down at once.
     pub(super) due_since: Option<Instant>,
-    /// A leader needs a new snapshot if the old one lacks its current address. To check that, it reads the snapshot's
-    /// metadata from the disk ([`Housekeeping::leads_with_stale_snapshot`]). This is the last pair of a snapshot and a
-    /// membership in which the address was the same, so that the pair is not checked again.
+    /// Saves a repeated read from the disk. A leader needs a new snapshot if the old one lacks its current address, and
+    /// reads the snapshot's metadata to check that ([`Housekeeping::leads_with_stale_snapshot`]). This is the last pair
+    /// of a snapshot and a membership that has passed the check.
     pub(super) same_address: Option<ComparedIndexes>,
     /// The disk was full at the last check.
     pub(super) is_full: bool,
@@ -84,8 +89,8 @@ pub(super) struct LastReclaim {
     pub(super) at: Instant,
     /// The index of the state that told which bodies are needed.
     pub(super) applied: LogIndex,
-    /// No body below this index was needed. This is 0 on a data node. A witness needs no bodies up to its *horizon*,
-    /// the index up to which enough data nodes have them, so on a witness this is the next index.
+    /// No body below this index was needed. This is 0, except on a *witness*: a node that frees all bodies up to the
+    /// index to which enough other nodes have them.
     pub(super) first_needed: LogIndex,
     pub(super) took: Duration,
     pub(super) work_left: WorkLeft,
