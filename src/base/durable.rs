@@ -28,6 +28,7 @@ pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 
 /// Make the name of a file durable, by syncing the directory that contains it.
 pub fn sync_name(path: &Path) -> Result<()> {
+    // In a debug build, this warns if the sync is about to block the thread that runs the async tasks.
     crate::telemetry::stalls::before_disk();
     // The parent of a bare file name is the empty path, which stands for the current directory.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -1,4 +1,4 @@
-//! Locks that exclude `flock` on all mounts.
+//! The library's locks on files. They conflict with `flock` on any mount of the cluster, and with each other.
 //!
 //! A lock belongs to a session, and ends when that session expires. The danger is a holder that has lost its
 //! connection, and goes on working while the cluster gives the lock to the next holder. So the holder must notice the
@@ -15,7 +15,7 @@
 //! |---|---|
 //! | 1/6 | the holder renews the session; at the latest after [`KEEP_ALIVE_INTERVAL`] |
 //! | 4/6 | the lock counts as lost: the holder begins to stop |
-//! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
+//! | 5/6 | the holder must have stopped. The rest is a margin, in case the clocks run at different rates |
 //!
 //! A lock is on an inode, but clients find it by a path. If the file is removed or replaced, the next client locks
 //! another inode, and the cluster does not keep the two holders apart. The first lock is then *displaced*. Its holder
@@ -515,8 +515,9 @@ impl Lock {
         matches!(*self.session.locked_file.lock(), LockedFile::Displaced { .. })
     }
 
-    /// A program that ran under this lock may have timed out on a change that is still on its way. That change must not
-    /// take effect under the next holder. So set a *barrier*: the leader refuses all commands that were sent before it.
+    /// Set a *barrier*: the leader then refuses all commands that were sent before it. A program that ran under this
+    /// lock may have timed out on a change that is still on its way, and that change must not take effect under the
+    /// next holder.
     ///
     /// If the cluster does not confirm the barrier in time, abandon the session instead of releasing the lock. The
     /// session then expires, which sets a barrier too.

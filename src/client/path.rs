@@ -14,8 +14,8 @@ use std::path::Path;
 #[derive(Clone, Debug, Eq)]
 pub struct TreePath(Vec<u8>, Spelling);
 
-/// What normalizing a path would lose of how the user has typed it. Subcommands need that, because they treat `dir/`
-/// and `dir/.` differently from `dir`, as cp(1) and mv(1) do.
+/// Details of how the user has typed a path, which the normalized path no longer shows. Subcommands need them, because
+/// they treat `dir/` and `dir/.` differently from `dir`, as cp(1) and mv(1) do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spelling {
     /// The path ends with a slash, `.` or `..`.

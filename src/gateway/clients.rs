@@ -1,4 +1,5 @@
-//! The connected clients: how many there are, and which one is disconnected if there are too many.
+//! The clients that are connected to the gateway, a node's server for the cs733 text protocol: how many there are, and
+//! which one is disconnected if there are too many.
 //!
 //! Decision: at the limit of connections, a new client replaces the client that has been idle longest, if that one has
 //! been idle for more than [`IDLE_CROWDED`]. Without this rule, a few programs that connect and send nothing could keep

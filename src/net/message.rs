@@ -1,4 +1,4 @@
-//! Messages, what links are for, and why a call can fail.
+//! The basic types of the network layer: a message, the purpose of a connection, and the errors of a call.
 //!
 //! A *link* is the calling end of a connection. In a *call*, the link sends one message as a request, and gets one
 //! message as the response. Each message has a *kind*, a number that tells the receiver how to decode it. The kinds

@@ -46,8 +46,8 @@ pub enum NodeKind {
     Witness,
 }
 
-/// A change of the membership that an operator may request. A released variant cannot get further fields, so there are
-/// three variants that add a node, and two that remove one.
+/// A change of the membership that an operator may request. Earlier releases must still decode each variant, so a
+/// variant never gets further fields. That is why there are three variants that add a node, and two that remove one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// Add a node, as a learner. Its node id is returned.

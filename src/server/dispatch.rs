@@ -26,6 +26,8 @@ impl Dispatch {
     }
 
     /// Answer peers and clients until `stop` is cancelled and every connection has ended.
+    ///
+    /// The large future is boxed and this function is never inlined, so that other crates do not compile it again.
     #[inline(never)]
     pub fn serve(
         self: Arc<Self>,
@@ -66,10 +68,10 @@ impl Handler for Dispatch {
         if is_client_protocol(message) { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// Whether this message makes the ledger record the sender's certificate as used. `keelfs invite --list` shows that
-    /// record, so that the operator can revoke unused certificates, such as one that a failed `keelfs setup` has left.
-    /// Such a setup has sent only the three requests below, so they do not count. All other messages count, including
-    /// Raft messages, which do not decode as a `Request`.
+    /// Whether this message counts as a use of the sender's certificate. `keelfs invite --list` shows which
+    /// certificates were used, so that the operator can revoke the unused ones, such as one that a failed `keelfs
+    /// setup` has left. Such a setup has sent only the three requests below, so they do not count. All other messages
+    /// count, including Raft messages, which do not decode as a `Request`.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))

@@ -20,7 +20,8 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// An error or warning of the library may tell the user to restore with some option. It uses these names for them.
+/// The library's errors and warnings may advise an option of the restore. These are the names that they use for the
+/// options.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
@@ -89,8 +90,8 @@ async fn check_restore_paths(
     Ok(())
 }
 
-/// Runs `change`, which creates a snapshot or a schedule. If the cluster had no snapshot before, this then warns if
-/// users other than root can read snapshots, which also show files that were deleted since.
+/// Runs `change`, which creates a snapshot or a schedule. If the cluster had no snapshot before, and users other than
+/// root may be able to read snapshots, a warning follows: a snapshot also shows files that were deleted since.
 async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let is_first = tree.snapshots().await?.is_empty();
     let changed = change.await?;
@@ -234,7 +235,7 @@ async fn restore(
     // old files, so that `warn_of_users` can ask after the restore which mounts still use them.
     let deleted_files_filter = restore.deleted_files_filter.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
-    // `--missing` leaves some files out, such as the journals of existing databases. The result is *mixed* if the names
+    // `--missing` leaves some files out, such as the journals of existing databases. `mixed` says whether the names
     // that come back will stand beside files that were created or changed after the snapshot.
     if let Some(missing) = &restore.missing {
         object["left_out"] =

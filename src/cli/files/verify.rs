@@ -1,8 +1,8 @@
 //! `keelfs verify`: reads archives as a restore would, without a cluster, and says of each whether it can be restored.
 //!
-//! An argument may also be a directory of nightly backups, a [`Series`]. Its archives are verified chain by chain,
-//! because an incremental backup is useful only with the backups before it. The *members* of an archive are its names:
-//! files, directories and links.
+//! An argument may also be a directory of nightly backups, a [`Series`]. An incremental backup is useful only with the
+//! backups before it, so each full backup is verified together with its increments, as a *chain*. The *members* of an
+//! archive are its names: files, directories and links.
 
 use crate::archive::Start;
 use crate::backup::series::Series;

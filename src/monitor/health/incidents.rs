@@ -1,4 +1,5 @@
-//! Programs that were hit by a loss: they have lost a lock or changes, or have used a mount that died.
+//! Turns reports about harmed programs into problems for the operator. Such a program has lost a lock or changes, or
+//! has used a mount that died.
 //!
 //! The mount reports each such program to the cluster as an *incident*, with one of three fates:
 //!
@@ -13,9 +14,8 @@ use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// For how long a restart is shown as a notice. That can be short, because a program that does not come back is usually
-/// reported as stranded. A container that a supervisor may replace on another machine is reported only for a limited
-/// time, or not at all.
+/// For how long a restart is shown as a notice. An hour is enough, because a program that does not come back is usually
+/// reported as stranded.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
 /// What a mount has done to one program after a loss.
@@ -64,8 +64,8 @@ pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
 /// A stranded program is always reported alone, because it has its own advice.
 fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
-    // A mount reports a stranded program as one that has used a dead mount, and was not restarted. So if `a` and `b`
-    // agree in `harm` and `restarted`, both are stranded or neither is, and testing `a` is enough.
+    // It is enough to test `a`. Whether a program is stranded follows from `harm` and `restarted` (it has used a dead
+    // mount, and was not restarted), and `b` must agree with `a` in both.
     let is_stranded = a.advice.is_some();
     !is_stranded && is_same_event && a.restarted == b.restarted
 }

@@ -112,7 +112,7 @@ fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
 /// A disk that is full, has only a small share free, or has few bytes free.
 fn of_space(report: &NodeReport) -> Option<Problem> {
     let advice = match report.witness {
-        // Deleted files free nothing on a witness.
+        // Deleted files free nothing on a witness (see `of_witness`).
         Some(_) => "free space on its disk",
         None => "delete files, free space on its disk, or move to a larger disk (docs/disks.md)",
     };
@@ -137,8 +137,9 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     (free < LOW_BYTES).then(|| Problem::notice("little-space", format!("it has only {} free", size(free)), advice))
 }
 
-/// While a data node is away, a witness keeps the new data in its place, and so fills up. That is only a notice while
-/// the witness has at least as much space free as it keeps, and at least [`LOW_BYTES`]. Otherwise it is a warning.
+/// A *witness* is a voter that keeps file data only until enough other nodes, the *data nodes*, have it. While a data
+/// node is away, the witness keeps the new data in its place, and so fills up. That is only a notice while the witness
+/// has at least as much space free as it keeps, and at least [`LOW_BYTES`]. Otherwise it is a warning.
 fn of_witness(report: &NodeReport) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;

@@ -1,6 +1,7 @@
 //! Requests about the files that mounts have open.
 //!
-//! `open` writes no log entry, so the cluster does not know who has a file open. The mounts are asked in two cases:
+//! Opening a file writes no log entry, so the cluster does not know who has a file open. The mounts are asked in two
+//! cases:
 //!
 //! * A deleted file, an *orphan*, must stay while it is open. So the session of each mount *holds* the orphan until the
 //!   mount reports it as unused. Each mount regularly asks its node for the orphans that its session holds.
@@ -35,8 +36,8 @@ impl Server {
     /// older than `client_time` may lack the mount's last commands.
     pub(super) fn may_idle(&self, MayRest { session, heard: client_time }: MayRest) -> Response {
         let state = self.inner.replica.state();
-        // When another client deletes a file, this session holds the orphan until the mount reports it as unused. A
-        // node that is cut off would not learn of that deletion.
+        // A node that is cut off must say no. Another client may have deleted a file meanwhile, and this session would
+        // then hold an orphan of which this node does not know.
         let is_connected = self.inner.replica.hears_leader(LEADERLESS_TIME);
         let is_up_to_date = is_connected && state.cluster_time() >= client_time;
         respond::<MayRest>(Ok(is_up_to_date && state.may_idle(session)))
@@ -58,8 +59,9 @@ impl Server {
     /// The labels of the mounts that may still use files which were deleted in the part of the tree that `place`
     /// selects.
     pub(super) async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
-        // The search may take long, so `compute` moves the node's other tasks to another thread. No client caches the
-        // result, so the objects on which it depends need not be known. The search waits for no write-behind queue.
+        // The search may take long, so `compute` moves the node's other tasks to another thread.
+        // `UNKNOWN_DEPENDENCIES`: no client caches the result, so none needs to know what would outdate it.
+        // `no_blockers`: the search does not wait for changes that mounts have queued.
         let find_users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), UNKNOWN_DEPENDENCIES);
         let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, find_users);
         respond::<GetUsersOfDeleted>(users.boxed().await)
