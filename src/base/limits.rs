@@ -72,15 +72,14 @@ pub const QUOTAS_ANSWER_MAX: usize = 256;
 /// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). An answer names a directory with a longer path by
 /// its inode.
 pub const PATH_BYTES_MAX: usize = 4095;
-/// To make a restored tree visible in one step, a directory *exchanges* its contents with those of a subdirectory. This
-/// is the largest total of the names in the two directories, in bytes. The limit exists because one log entry moves all
-/// these names. Each name counts with its length plus [`EXCHANGED_NAME_BYTES`].
-pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
-/// What each name adds to that total besides its own length, in bytes.
-pub const EXCHANGED_NAME_BYTES: usize = 16;
-/// Since format 6, a restore makes its exchange with a command of its own, which has this higher limit.
-/// [`EXCHANGED_BYTES_MAX`] remains the limit of the command `ExchangeEntries`.
+/// Largest total of the names that a restore moves in its last step, in bytes. That step makes the restored tree
+/// visible: a directory *exchanges* its entries with those of a subdirectory, so one log entry moves all names in both.
+/// Each name counts with its length plus [`EXCHANGED_NAME_BYTES`].
 pub const RESTORED_BYTES_MAX: usize = 8 << 20;
+/// The same limit for the older command `ExchangeEntries`, which a restore uses if the cluster's format is below 6.
+pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
+/// What each name adds to these totals besides its own length, in bytes.
+pub const EXCHANGED_NAME_BYTES: usize = 16;
 /// Highest number of *objects*, which are inodes and names, in one list for the cache of a mount. A node sends two
 /// kinds of such lists:
 ///
@@ -91,9 +90,11 @@ pub const OBJECTS_MAX: usize = 8192;
 /// Highest number of a file's names among the dependencies of an answer about that file. If the file has further names,
 /// the answer depends on their directories instead, because an entry that touches a name also touches its directory.
 ///
-/// The number must not be below 16, because mounts of earlier releases must never let the kernel cache an answer in
-/// which a directory stands for a name. They let it cache only answers with at most 16 dependencies. An answer with
-/// such a directory also lists 16 names, so it has more than 16 dependencies, and they do not let the kernel cache it.
+/// The number must not be below 16, for the sake of mounts of earlier releases:
+///
+/// 1. Such a mount must not let the kernel cache an answer in which a directory stands for a name.
+/// 2. It does not check for that. It only keeps answers with more than 16 dependencies out of the kernel's cache.
+/// 3. A directory stands for a name only after 16 names are listed, so the answer has at least 17, and is kept out.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
 /// Highest number of directories that stand for a file's further names. If a file has names in more directories, mounts
 /// cache no answers about the file.
@@ -121,10 +122,12 @@ pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_
 
 /// Highest number of mounts that write behind at the same time.
 pub const DELEGATIONS_MAX: usize = 32;
-/// Highest number of inodes that are delegated to one mount, including the directories above them.
+/// Highest number of inodes that are *delegated* to one mount, including the directories above them. The cluster
+/// reserves a delegated inode for the mount, which can then change it in memory, and queue the changes.
 pub const DELEGATED_INODES_MAX: usize = 16_384;
-/// Highest number of inodes whose delegation a mount requests in one log entry, and of its queued changes in one log
-/// entry.
+/// Highest number of inodes that a mount asks for in one *grant*, the log entry that delegates inodes to it.
+pub const GRANT_INODES_MAX: usize = 256;
+/// Highest number of a mount's queued changes in one log entry.
 pub const QUEUED_ITEMS_MAX: usize = 256;
 /// Highest number of changes that a mount with write-behind has not made durable yet.
 pub const QUEUE_CHANGES_MAX: usize = 8192;
@@ -184,8 +187,8 @@ pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 /// the body of an entry of its own. Beyond the full pieces, each step may need two more:
 ///
 /// * A short piece for the end of its file.
-/// * An empty piece that only supplies a version. Each changed file needs a log index of its own as its version, but
-///   the transaction has only one index. So the further files take the indexes of pieces.
+/// * An empty piece, uploaded only to use up a log index. A file's version is a log index, and no two files may have
+///   the same version. The transaction's own index serves one changed file, so each other file takes that of a piece.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
 /// Largest content of one compare-and-swap on a mount, in bytes. A program passes such a content in parts, which the
