@@ -25,8 +25,8 @@ use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{COURTESY_FORMAT, Cause, DELEGATION_LIFETIME_NS, Grant, Ino, SessionId};
 use keelfs_base::limits::{
-    DELEGATED_INODES_MAX, DELEGATION_LIFETIMES_NS, DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUE_CHANGES_MAX,
-    QUEUED_ITEMS_MAX,
+    DELEGATED_INODES_MAX, DELEGATION_LIFETIMES_NS, DELEGATIONS_MAX, GRANT_INODES_MAX, QUEUE_BYTES_MAX,
+    QUEUE_CHANGES_MAX,
 };
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ impl State {
 
         let mut bytes_left = GRANT_BYTES_MAX;
         let awaited = self.awaited_listings();
-        for ino in grant.inodes.iter().take(QUEUED_ITEMS_MAX) {
+        for ino in grant.inodes.iter().take(GRANT_INODES_MAX) {
             // An inode is not lent while another client may be waiting for a listing that needs the inode.
             let would_delay_listing = self.listings_with(*ino).any(|directory| awaited.contains(&directory));
             if would_delay_listing {

@@ -63,7 +63,8 @@ impl State {
         }
     }
 
-    /// Give the live directories the attributes of the restored ones. The top keeps its quota and its expiry.
+    /// Give the live directories the attributes of the restored ones. This leaves out the top's expiry, which a
+    /// merge does not change, and the top's quota, which `merge` keeps or replaces afterwards, as `top_quota` says.
     fn restore_directory_attributes(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for pair in &plan.changed {
             self.swap_attributes(entry, before, *pair);

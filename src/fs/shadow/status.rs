@@ -11,7 +11,7 @@ use crate::state::locks::InodeLocks;
 use crate::state::records::Dentry;
 use crate::{Cause, Ino, LogIndex, Name, SessionId, Timestamp};
 use bytes::Bytes;
-use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_base::limits::GRANT_INODES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -70,9 +70,9 @@ impl State {
             let recalled = delegations.is_view_waiting().then_some(Cause::View);
             return DelegationStatus { recalled, ..DelegationStatus::default() };
         };
-        // A grant ignores all but the first `QUEUED_ITEMS_MAX` inodes that it asks for, and may not get all of those.
+        // A grant ignores all but the first `GRANT_INODES_MAX` inodes that it asks for, and may not get all of those.
         let granted: BTreeSet<Ino> =
-            asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
+            asked.iter().copied().take(GRANT_INODES_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
         DelegationStatus {
             delegation: Some(delegation.id),
             recalled: delegation.recalled,
