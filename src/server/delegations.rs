@@ -20,7 +20,7 @@
 use super::leader::LeaderClient;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
+use keelfs_base::limits::{DELEGATIONS_MAX, GRANT_INODES_MAX, QUEUE_BYTES_MAX};
 use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, DelegationStatus, LogIndex, Queued, QueuedStep,
@@ -220,7 +220,7 @@ impl Delegations {
                 asked = grant.inodes.clone();
                 // Without space, the grant is proposed without inodes, and so delegates nothing. With space, the list
                 // is only cut to the limit for one entry.
-                grant.inodes.truncate(if has_space { QUEUED_ITEMS_MAX } else { 0 });
+                grant.inodes.truncate(if has_space { GRANT_INODES_MAX } else { 0 });
             }
             let command = Command::Queued(entry);
             let body = bodies.split_to(bodies.len().min(command.body_length() as usize));
