@@ -31,62 +31,45 @@ const REPORT_TIME: Duration = Duration::from_secs(10);
 pub(super) enum FenceCheck {
     /// The command is allowed even for a fenced program.
     Exempt,
-    /// The caller was not fenced when [`Holder::lost_changes`] had this value.
-    Passed { lost_changes: usize },
+    /// The caller was not fenced when [`Holder::lost_changes`], the total of all losses so far, had this value.
+    Passed { total_lost: usize },
 }
 
 impl FenceCheck {
     /// Whether there was a loss since the check, which must then be repeated.
     pub(super) fn is_outdated(self, holder: &Holder) -> bool {
-        matches!(self, FenceCheck::Passed { lost_changes } if lost_changes != holder.lost_changes)
+        matches!(self, FenceCheck::Passed { total_lost } if total_lost != holder.lost_changes)
     }
 }
 
 impl WriteBehindClient {
     /// Fail if the calling program may have lost changes.
     pub(super) async fn check_not_fenced(&self) -> Result<FenceCheck, Failure> {
-        let lost = self.holder.lock().lost_changes;
+        let total_lost = self.holder.lock().lost_changes;
         let has_lost = match (self.programs.get(), caller::thread()) {
             (Some(programs), Some(thread)) => programs.has_lost(thread).await,
             // A command without a calling thread writes the pages of a mapped file back. Changes of mapped files are
             // never queued, and so cannot have been lost.
             (Some(_), None) => false,
             // The front end cannot tell programs apart, so any loss affects all callers.
-            (None, _) => lost > 0,
+            (None, _) => total_lost > 0,
         };
         if has_lost {
             return Err(Failure::Stopped("queued changes are lost".into()));
         }
-        Ok(FenceCheck::Passed { lost_changes: lost })
+        Ok(FenceCheck::Passed { total_lost })
     }
 
     /// Drop the queue and the delegation, and report what is lost. `why` is the cause, for the error message.
     pub(super) fn give_up(&self, holder: &mut Holder, why: &str) {
-        let changed = holder.queue.changed_inodes();
-        // A queue with only locks and closes has changed no inode, and counts as no loss. `LossIgnored` is a deliberate
-        // bug that the tests must find: programs go on as if nothing were lost.
-        let is_loss = !changed.is_empty() && !bugs::is_enabled(Bug::LossIgnored);
-        let changes = if is_loss { holder.queue.changes } else { 0 };
-        if is_loss {
-            holder.lost_changes += changes;
-            tracing::error!(
-                "up to {changes} changes are lost, the last ones that programs have made, because {why}; restart those \
-                 programs, and repeat their work. `keelfs status` names the files"
-            );
-            // The front end has got the attributes of all delegated (`borrowed`) inodes from the shadow. Tell it to
-            // accept the cluster's attributes of these inodes from now on, even if those are older.
-            let borrowed = holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
-            if let Some(programs) = self.programs.get() {
-                programs.note_lost(&changed, &borrowed);
-            }
-        }
+        let lost_count = self.record_loss(holder, why);
 
-        // While a change is queued, the cache gives no answers about the inodes and names that it touches. Lift that
-        // block for the unsent changes; the task that sends the queue lifts it for the requests in flight. The front
-        // end must also drop all that it has cached, because answers of the shadow may show the lost changes.
-        let touched = holder.discard_queue_and_delegation();
+        let unsent_touches = holder.discard_queue_and_delegation();
         if let Some(cache) = self.shared.cache.get() {
-            cache.end_queued(touched);
+            // The cache gives no answers about the inodes and names that a queued change touches. Lift that block for
+            // the unsent changes. For the changes in flight, the task that sends the queue lifts it.
+            cache.end_queued(unsent_touches);
+            // The front end may have cached answers of the shadow, which show the lost changes.
             cache.invalidate_all_shadow_answers();
         }
 
@@ -94,8 +77,34 @@ impl WriteBehindClient {
         // report of 0 removes that record. A proxy that is closing opens no new session, and so cannot report.
         if !holder.is_closing {
             let session = self.shared.client.holder_session();
-            tokio::spawn(report(Arc::downgrade(&self.shared), session, changes as u32));
+            tokio::spawn(report(Arc::downgrade(&self.shared), session, lost_count as u32));
         }
+    }
+
+    /// Count the queued changes as lost, and tell the user and the front end. Returns the number of these changes.
+    fn record_loss(&self, holder: &mut Holder, why: &str) -> usize {
+        let changed_inodes = holder.queue.changed_inodes();
+        // A queue with only locks and closes has changed no inode, and counts as no loss. `LossIgnored` is a deliberate
+        // bug that the tests must find: programs go on as if nothing were lost.
+        if changed_inodes.is_empty() || bugs::is_enabled(Bug::LossIgnored) {
+            return 0;
+        }
+        let lost_count = holder.queue.changes;
+        holder.lost_changes += lost_count;
+        tracing::error!(
+            "up to {lost_count} changes are lost, the last ones that programs have made, because {why}; restart those \
+             programs, and repeat their work. `keelfs status` names the files"
+        );
+
+        // A mount normally never gives the kernel older attributes than before. But the attributes of the delegated
+        // inodes, which are all that the shadow holds, may have included lost changes. For these inodes, the mount must
+        // go back to the cluster's older attributes.
+        let delegated_inodes =
+            holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
+        if let Some(programs) = self.programs.get() {
+            programs.note_lost(&changed_inodes, &delegated_inodes);
+        }
+        lost_count
     }
 }
 

@@ -20,7 +20,7 @@
 //! sync or a command that cannot be queued, or if another client recalls the delegation.
 
 use super::bursts::Bursts;
-use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_base::limits::GRANT_INODES_MAX;
 use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -288,8 +288,8 @@ impl Policy {
     /// Remember a page of a listing, for [`Policy::listed_with`].
     pub fn remember_page(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
-        // One grant asks for at most `QUEUED_ITEMS_MAX` inodes, so no more files are remembered.
-        let inodes = files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect();
+        // One grant asks for at most `GRANT_INODES_MAX` inodes, so no more files are remembered.
+        let inodes = files.map(|found| found.ino).take(GRANT_INODES_MAX).chain([directory]).collect();
         self.pages.push_front(ListedPage { listed: now, inodes });
         self.pages.truncate(PAGES_MAX);
     }

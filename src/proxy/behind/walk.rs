@@ -12,7 +12,7 @@
 //! gone on to `b`. A program that stays inside `a` never borrows `b` or `c`.
 
 use super::policy::IDLE_TIME;
-use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_base::limits::GRANT_INODES_MAX;
 use keelfs_fs::{DirectoryEntry, FileKind, Ino};
 use std::collections::HashSet;
 use std::time::Instant;
@@ -136,7 +136,7 @@ impl Walk {
         Some(Forecast {
             entered: levels.iter().map(|level| level.directory).collect(),
             trees: levels.iter().flat_map(|level| level.unvisited.iter().rev()).copied().collect(),
-            inodes_max: QUEUED_ITEMS_MAX.min(AHEAD_PER_CHANGE * changed),
+            inodes_max: GRANT_INODES_MAX.min(AHEAD_PER_CHANGE * changed),
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when
 //! a read takes long, the client tests its node with a linearizable query. If that query is slow too, the client sends
-//! the same test to the other nodes. If the node in use fails the test, the first node that has passed it is the
+//! the same test to all nodes. If the node in use fails its original test, the first node that has passed is the
 //! *substitute*.
 //!
 //! An ordinary client then uses the substitute for all requests. But a client inside the process of a node never leaves
@@ -19,17 +19,19 @@ use super::parts::Substitute;
 use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use keelfs_fs::Query;
 use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
 use std::future::pending;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// A read that takes this long starts a test. A test that takes this long is extended to the other nodes.
+/// A read that takes this long starts a test. A test that takes this long is extended to all nodes.
 const SLOW_TIME: Duration = Duration::from_millis(500);
 /// A node that does not answer within this time has failed the test.
 const TEST_TIME: Duration = Duration::from_secs(1);
@@ -37,12 +39,6 @@ const TEST_TIME: Duration = Duration::from_secs(1);
 const TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a detour lasts.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
-
-/// Why the client stays at its node after a test.
-enum Stay {
-    NodeIsUpToDate,
-    NoSubstitute,
-}
 
 impl Client {
     /// Resolves when a read should no longer wait for `target`, because a test has found another node as the
@@ -93,19 +89,10 @@ impl Client {
         self.inner.nodes.lock().return_if_working(node, works);
     }
 
-    /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
+    /// Run the test, and change to a substitute if there is one.
     async fn leave_if_behind(self, node: Route) {
-        let until = Instant::now() + TEST_TIME;
-        // `try_join` ends at the first `Err`, so no other node is asked if `node` passes within `SLOW_TIME`.
-        let node_fails =
-            async { if self.is_up_to_date(&node, until).await { Err(Stay::NodeIsUpToDate) } else { Ok(()) } };
-        let other_passes = async {
-            sleep(SLOW_TIME).await;
-            self.first_up_to_date(until).await.ok_or(Stay::NoSubstitute)
-        };
-        let tested = futures_util::future::try_join(node_fails, other_passes).await;
-
-        if let Ok(((), address)) = tested {
+        let substitute = self.find_substitute(&node).await;
+        if let Some(address) = substitute {
             if let Route::Remote(lagging) = node {
                 self.inner.nodes.lock().replace(lagging, address);
             }
@@ -114,7 +101,37 @@ impl Client {
         self.inner.is_testing_lag.store(false, SeqCst);
     }
 
-    /// Test all nodes at the same time, including the node in use, and return the first that passes.
+    /// Test `node`, and meanwhile search for a substitute. `None`: `node` has passed the test, or no node has.
+    async fn find_substitute(&self, node: &Route) -> Option<SocketAddr> {
+        let until = Instant::now() + TEST_TIME;
+        let node_test = pin!(self.is_up_to_date(node, until));
+        // The search begins late, so that no other node is asked if `node` passes quickly.
+        let search = pin!(async {
+            sleep(SLOW_TIME).await;
+            self.first_up_to_date(until).await
+        });
+
+        // Either may end first. Wait for the other only if its result still matters.
+        let first = select(node_test, search).await;
+        match first {
+            Either::Left((is_node_up_to_date, search)) => {
+                if is_node_up_to_date {
+                    None
+                } else {
+                    search.await
+                }
+            }
+            Either::Right((found, node_test)) => {
+                let substitute = found?;
+                if node_test.await { None } else { Some(substitute) }
+            }
+        }
+    }
+
+    /// Test all nodes at the same time, and return the first that passes.
+    ///
+    /// The node in use is among them, and so gets a second try. If its original test has failed only because of a brief
+    /// fault, it can become its own substitute, and the client goes on reading from it.
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
         let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();

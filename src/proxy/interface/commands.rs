@@ -105,10 +105,13 @@ impl Proxy {
 
     /// Turn write-behind on: from now on, a command may be queued, and complete before it is durable.
     ///
-    /// Three values in the reply to a queued command are provisional, and lower than the cluster will assign: the
-    /// version, the change index (which also follows changes of metadata), and a fencing token. They are log indexes,
-    /// and the command has no log index yet. The attributes that queries return may be provisional in the same way. The
-    /// attributes in a listing may not reflect queued commands at all.
+    /// While a command is queued, some results are provisional:
+    ///
+    /// * Its reply has a lower version, change index and fencing token than the cluster will assign. The final values
+    ///   follow from the index of the command's log entry, which does not exist yet. (A file's version rises when its
+    ///   content changes. Its change index also rises when its metadata changes.)
+    /// * The attributes that a query returns may have the same provisional values.
+    /// * The attributes in a listing may not reflect the command at all.
     ///
     /// Must be called within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {
@@ -151,9 +154,9 @@ impl Proxy {
         self.shared.has_met_full_disks.load(Relaxed)
     }
 
-    /// From now on, a command returns only when the nearest node has applied it, so that even the stale answers of
-    /// [`Proxy::peek`] reflect this proxy's own commands.
-    pub fn peek_own_changes(&self) {
+    /// Turn on a mode in which [`Proxy::peek`] reflects this proxy's own commands, although its answers may otherwise
+    /// be stale. From now on, a command returns only when the node in use has applied it.
+    pub fn make_peek_see_own_changes(&self) {
         self.shared.peeks_own_changes.store(true, Relaxed);
     }
 }

@@ -13,7 +13,7 @@
 use super::delegation::Phase;
 use super::state::Holder;
 use crate::behind::queue::Batch;
-use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_base::limits::GRANT_INODES_MAX;
 use keelfs_fs::{FORMAT, Grant, Ino, QueuedStep};
 use std::time::{Duration, Instant};
 
@@ -51,7 +51,7 @@ impl Holder {
         let Some(wanted) = self.next_grant.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
         let needed: Vec<Ino> =
-            wanted.into_iter().filter(|ino| self.may_request(*ino, now)).take(QUEUED_ITEMS_MAX).collect();
+            wanted.into_iter().filter(|ino| self.may_request(*ino, now)).take(GRANT_INODES_MAX).collect();
         // Each grant also supplies inode numbers for the files that the client will create. The `shadow`, the client's
         // copy of the delegated inodes, keeps these numbers.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
@@ -79,7 +79,7 @@ impl Holder {
         let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
         let mut inodes = needed.to_vec();
         for ino in listed_together.chain(predicted).chain(expected_in_burst) {
-            if inodes.len() >= QUEUED_ITEMS_MAX {
+            if inodes.len() >= GRANT_INODES_MAX {
                 break;
             }
             if self.may_request(*ino, now) && !inodes.contains(ino) {
