@@ -1,4 +1,5 @@
-//! Earlier paths of items that are now in the crate `base`, kept for programs that use the library.
+//! Import paths of earlier releases, kept so that programs that use the library still compile. New code should avoid
+//! them, and import each item from the place that its `pub use` below names.
 
 pub mod cgroup {
     pub use keelfs_base::cgroup::{all_of, container_id, of};

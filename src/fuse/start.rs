@@ -250,7 +250,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
 
     // `Nearest` reads use the possibly old state of the nearest node, but must see the mount's own changes.
     if options.freshness == Freshness::Nearest {
-        proxy.peek_own_changes();
+        proxy.make_peek_see_own_changes();
     }
 }
 

@@ -8,7 +8,16 @@ use crate::mount::table::{self, MountEntry};
 use keelfs_base::proc;
 use keelfs_fs::Ino;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use std::ffi::OsString;
 use std::path::PathBuf;
+
+/// A place in this keelfs mount at which another file system is mounted, or may be.
+pub enum MountPoint {
+    /// The path from the top directory of the keelfs mount, such as `/a/b`.
+    Path(PathBuf),
+    /// Only the last name, such as `b`. After `chroot`, the kernel may not show which directory contains a mount point.
+    NameOnly(OsString),
+}
 
 /// The directory in `/proc` that shows the mounts of this caller. If `/proc` cannot show the caller, the mount's own
 /// process stands in for it.
@@ -19,10 +28,13 @@ fn directory_of(tid: u32) -> PathBuf {
     }
 }
 
-/// The places where something is mounted on the file system with this device, as the caller sees them. The paths begin
-/// at the root of that file system. See [`table::mount_points_in`].
-pub fn mount_points_in(tid: u32, device: Option<(u32, u32)>) -> Vec<PathBuf> {
-    table::mount_points_in(device, &directory_of(tid))
+/// The mount points in the file system with this device, as the caller sees them.
+pub fn mount_points_in(tid: u32, device: Option<(u32, u32)>) -> Vec<MountPoint> {
+    // The table gives a mount point of which only the name is known as a relative path.
+    let classify = |path: PathBuf| {
+        if path.is_absolute() { MountPoint::Path(path) } else { MountPoint::NameOnly(path.into_os_string()) }
+    };
+    table::mount_points_in(device, &directory_of(tid)).into_iter().map(classify).collect()
 }
 
 /// Whether this inode is the root of one of the caller's mounts of this device, such as a bind mount.

@@ -62,7 +62,7 @@ impl Call {
     async fn record_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
             // A `Lineage` is a process with its ancestors. The mapper may have ended since its request, and then gets
-            // an empty one, which relies on no lock.
+            // `Lineage::Ended`, which relies on no lock.
             let add = move |mounted: &Mounted| {
                 mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };

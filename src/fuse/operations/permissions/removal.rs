@@ -4,7 +4,7 @@
 //! the directory.
 
 use crate::abi::errno::{CallKind, of_failure};
-use crate::callers::mounts;
+use crate::callers::mounts::{self, MountPoint};
 use crate::callers::rights::{self, EXECUTE, WRITE};
 use crate::operations::call::{Call, typed};
 use fuser::Errno;
@@ -12,7 +12,7 @@ use keelfs_fs::{Attributes, FileKind, Ino, Query, Step};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 impl Call {
     /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
@@ -74,30 +74,43 @@ impl Call {
         if !is_restricted(directory, file, self.credentials.uid) {
             return Ok(());
         }
-        // A root whose thread `/proc` does not show is assumed to have all capabilities.
+        // Capabilities are read from `/proc`. If the caller is not listed there but has uid 0, assume that it has all.
         let has_capability = rights::may_override_sticky(self.tid, self.credentials, file)
             || rights::is_unknown_root(self.tid, self.credentials);
         if has_capability { Ok(()) } else { Err(Errno::EPERM) }
     }
 
     /// `EBUSY` if one of the `mount_points` may be at this name, because a mount point cannot be removed or renamed.
-    async fn check_no_mount_point(&self, directory: Ino, name: &OsStr, mount_points: &[PathBuf]) -> Result<(), Errno> {
-        for point in mount_points.iter().filter(|point| point.ends_with(name)) {
-            if !self.is_elsewhere(point, directory).await {
+    async fn check_no_mount_point(
+        &self,
+        directory: Ino,
+        name: &OsStr,
+        mount_points: &[MountPoint],
+    ) -> Result<(), Errno> {
+        for point in mount_points {
+            let may_be_here = match point {
+                MountPoint::Path(path) => path.ends_with(name) && self.may_be_parent_of(directory, path).await,
+                MountPoint::NameOnly(last_name) => last_name.as_os_str() == name,
+            };
+            if may_be_here {
                 return Err(Errno::EBUSY);
             }
         }
         Ok(())
     }
 
-    /// Whether the parent of this mount point is certainly not `directory`. An absolute `path` begins at the root of
-    /// this mount. A relative one is only the name of a mount point whose directory is unknown.
-    async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
-        let Some(parent) = path.parent().filter(|_| path.is_absolute()) else { return false };
+    /// Whether `directory` may be the parent of `path`, which begins at the top directory of this mount. If the parent
+    /// cannot be looked up, the answer is yes, to be safe.
+    async fn may_be_parent_of(&self, directory: Ino, path: &Path) -> bool {
+        let Some(parent) = path.parent() else { return true };
+        // The mount may show only a subdirectory of the cluster's tree, so the path of that subdirectory comes first.
         let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
         parts.push(parent.as_os_str().as_bytes());
         let parent_in_tree = parts.join(&b'/');
-        self.ask_for_change(ask::resolve(&parent_in_tree)).await.is_ok_and(|found| found.ino != directory)
+        match self.ask_for_change(ask::resolve(&parent_in_tree)).await {
+            Ok(found) => found.ino == directory,
+            Err(_) => true,
+        }
     }
 }
 
