@@ -1,4 +1,5 @@
-//! Earlier names of methods, kept for programs that use the library. Each only calls the present method.
+//! Method names of earlier releases, kept so that programs that use the library still compile. New code should avoid
+//! them, and call the method to which each of them forwards.
 
 use crate::{Replica, Rewriting, TryError};
 use futures_util::future::BoxFuture;
