@@ -1,11 +1,13 @@
 //! The requests of a [`Remote`] that go to the node at one given address, and to no other.
 //!
-//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Its
-//! addresses may lead to nodes of several clusters. If its creator has given a cluster id, only that *expected* cluster
-//! is accepted. Otherwise the `Remote` *chooses* one of the clusters that respond.
+//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. By mistake,
+//! its addresses may lead to nodes of several clusters. The `Remote` then picks one cluster, and most requests here
+//! fail at the nodes of the others, because they use `only(address)`.
 //!
-//! Most requests here use `only(address)`, and fail at a node outside the chosen cluster. The requests for the status
-//! and the clock use `initial_client`, and also work at such a node, unless it is outside the expected cluster.
+//! The request for the status is an exception, because it is how a subcommand finds out who runs at an address. For
+//! example, `keelfs doctor` compares the statuses to report that the addresses belong to several clusters. The request
+//! for the clock follows up on a status, and so must reach the same nodes. Both use `initial_client`, which accepts a
+//! node of any cluster, unless the `Remote` was created with the id of a cluster.
 
 use super::connection::Remote;
 use crate::fs::LogIndex;
@@ -29,8 +31,7 @@ impl Remote {
         }
     }
 
-    /// The status of the node at this address. The node need not belong to the chosen cluster, only to the expected
-    /// one, if any.
+    /// The status of the node at this address, which may belong to another cluster than the one that was picked.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
         self.initial_client.status_of(address, deadline).await.map_err(|why| plain(&why))
     }

@@ -1,9 +1,9 @@
-//! The attributes that a backup or a snapshot has saved, and that the restored inodes get.
+//! Gives restored files and directories the attributes that were saved with them: mode, owner, times and extended
+//! attributes.
 //!
-//! An [*upload*](super) builds the restored tree below a hidden directory. One command then makes the tree visible at
-//! the *target*, the path to which the user restores. Each inode gets its [`SavedAttributes`] during the upload. Only a
-//! few attributes of the top directory, [`Top`], are postponed until the tree becomes visible. A *member* is one name
-//! in a tar archive.
+//! A restore to `/app`, the *target*, first [uploads](super) the tree into a hidden directory. Each inode gets its
+//! [`SavedAttributes`] there. Then one command makes the tree visible at `/app`. Three attributes of `/app` itself are
+//! set only at that point or later, and wait in [`Top`].
 
 use crate::archive::Member;
 use crate::backup::restore::steps::StepSender;
@@ -21,13 +21,14 @@ pub struct SavedAttributes {
     pub xattrs: Vec<(Bytes, Bytes)>,
 }
 
-/// The saved attributes of the top directory that the target gets when the tree becomes visible.
-///
-/// If the hidden directory got the expiry, it could expire before the tree is visible. The modification time must be
-/// set last: the hidden directory may be inside the target, and removing it from there changes the target's time.
+/// The saved attributes of the tree's top directory that the target gets only at the end of the restore.
 pub struct Top {
     pub quota: Quota,
+    /// When the directory is deleted automatically. This is set after the tree has become visible. Otherwise the hidden
+    /// directory could expire during the restore.
     pub expiry: Option<ExpiryChange>,
+    /// If the target exists already, the hidden directory is inside it, and deleting the hidden directory changes the
+    /// target's modification time. So the saved time is set after that deletion.
     pub mtime: Option<TimeChange>,
 }
 
@@ -40,6 +41,7 @@ impl SavedAttributes {
         SavedAttributes { changes, xattrs: Vec::new() }
     }
 
+    /// The attributes of a *member*, which is one name in a tar archive.
     pub(super) fn of(member: &Member) -> SavedAttributes {
         let changes = AttributeChanges {
             mode: Some(member.mode),
