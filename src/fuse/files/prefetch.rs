@@ -6,9 +6,12 @@
 //!
 //! Reading a full page takes about as long as [`MISSES_PER_PAGE`] lookups. So even if no page is ever used, a long
 //! series of lookups takes at most twice as long as without reading ahead.
+//!
+//! The same lookup counts only once if it misses several times in a row. Such a file keeps changing, as a log does, and
+//! each change would outdate the page too.
 
 use crate::kernel_cache::expiring::Expiring;
-use keelfs_fs::Ino;
+use keelfs_fs::{Ino, Query};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -30,6 +33,8 @@ struct ReadAhead {
     /// After so many further misses, the next page is read.
     misses_left: u32,
     next: NextPage,
+    /// The lookup that has missed last.
+    last_miss: Option<Query>,
 }
 
 enum NextPage {
@@ -42,10 +47,14 @@ enum NextPage {
 
 impl ReadAhead {
     /// Nothing is read yet. The cookie 0 is before the first entry.
-    const START: ReadAhead = ReadAhead { misses_left: MISSES_FIRST, next: NextPage::After(0) };
+    const START: ReadAhead = ReadAhead { misses_left: MISSES_FIRST, next: NextPage::After(0), last_miss: None };
 
     /// Count a miss. If a page is due now, hand out its cookie.
-    fn count_miss(&mut self) -> Option<u64> {
+    fn count_miss(&mut self, lookup: &Query) -> Option<u64> {
+        if self.last_miss.as_ref() == Some(lookup) {
+            return None;
+        }
+        self.last_miss = Some(lookup.clone());
         self.misses_left = self.misses_left.saturating_sub(1);
         match self.next {
             NextPage::After(cookie) if self.misses_left == 0 => {
@@ -60,11 +69,11 @@ impl ReadAhead {
 impl Prefetch {
     /// Count a lookup in this directory that has missed the cache. If the caller should read a page now, this returns
     /// the cookie after which the page begins.
-    pub fn missed(&self, directory: Ino) -> Option<u64> {
+    pub fn missed(&self, directory: Ino, lookup: &Query) -> Option<u64> {
         let mut directories = self.directories.lock();
         // Take the entry out and insert it again, which renews its expiry.
         let mut ahead = directories.remove(&directory).unwrap_or(ReadAhead::START);
-        let due = ahead.count_miss();
+        let due = ahead.count_miss(lookup);
         directories.insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
         due
     }
@@ -72,7 +81,7 @@ impl Prefetch {
     /// The caller has read a page that ends at the cookie `after`, and the directory may have more entries. Without
     /// this call, no further page becomes due.
     pub fn continues(&self, directory: Ino, after: u64) {
-        let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: NextPage::After(after) };
+        let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: NextPage::After(after), last_miss: None };
         self.directories.lock().insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
     }
 }
@@ -80,11 +89,24 @@ impl Prefetch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keelfs_fs::Name;
+
+    fn lookup(parent: Ino, number: u32) -> Query {
+        Query::Lookup { parent, name: Name::new(format!("f{number}").as_bytes()).unwrap() }
+    }
+
+    #[test]
+    fn a_name_that_keeps_missing_causes_no_read() {
+        let (prefetch, directory) = (Prefetch::default(), Ino(2));
+        assert!((0..20).all(|_| prefetch.missed(directory, &lookup(directory, 1)).is_none()));
+        assert_eq!(prefetch.missed(directory, &lookup(directory, 2)), Some(0));
+    }
 
     #[test]
     fn each_page_is_read_once_and_only_after_enough_misses() {
         let (prefetch, directory) = (Prefetch::default(), Ino(2));
-        let pages = || (1..=20).filter_map(|miss| Some((miss, prefetch.missed(directory)?))).collect::<Vec<_>>();
+        let missed = |number| prefetch.missed(directory, &lookup(directory, number));
+        let pages = || (1..=20).filter_map(|miss| Some((miss, missed(miss)?))).collect::<Vec<_>>();
         assert_eq!(pages(), [(MISSES_FIRST, 0)]);
         prefetch.continues(directory, 256);
         assert_eq!(pages(), [(MISSES_PER_PAGE, 256)]);

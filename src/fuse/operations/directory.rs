@@ -19,7 +19,7 @@ use crate::abi::translate::file_type;
 use crate::callers::rights::READ;
 use crate::files::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
-use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Query};
 use keelfs_proxy::ask::{self, Ask, PAGE_ENTRIES, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -153,8 +153,8 @@ impl Call {
 
     /// A lookup in this directory has missed the cache. After [several misses](crate::files::prefetch), read the next
     /// page of the listing into the cache, so that it can answer further lookups.
-    pub async fn prefetch(&self, directory: Ino) {
-        let Some(after) = self.mounted.files.prefetch().missed(directory) else { return };
+    pub async fn prefetch(&self, directory: Ino, lookup: &Query) {
+        let Some(after) = self.mounted.files.prefetch().missed(directory, lookup) else { return };
         let answer = self.proxy().prefetch(page_query(directory, after).query, self.deadline).await;
         if let Some(Answer::Directory { entries, .. }) = answer
             && let Some(next) = next_page(&entries)

@@ -92,7 +92,7 @@ impl Call {
         // The mount caches answers only while it has a lease. If this answer is not cached now, the listing would not
         // be cached either.
         if self.cached(query).is_some() {
-            self.prefetch(parent).await;
+            self.prefetch(parent, query).await;
         }
         Ok(answer)
     }
