@@ -11,6 +11,7 @@
 //! | `closes` | the reports of files that were closed after a change |
 //! | `drafts` | the new files of `keelfs update --rename` that wait for their rename |
 //! | `prefetch` | when a directory is read ahead |
+//! | `recent_names` | where inodes were just seen, which saves queries |
 //! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
 
 pub mod alias;
@@ -19,6 +20,7 @@ mod drafts;
 pub mod handles;
 pub mod overlay;
 pub mod prefetch;
+mod recent_names;
 pub mod staged;
 
 use crate::kernel_cache::inodes::KernelInodes;
@@ -28,6 +30,7 @@ use handles::Handles;
 use keelfs_proxy::Proxy;
 use overlay::Overlay;
 use prefetch::Prefetch;
+use recent_names::RecentNames;
 use staged::Staged;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -46,6 +49,7 @@ pub struct Files {
     closes: Closes,
     drafts: Drafts,
     prefetch: Prefetch,
+    recent_names: RecentNames,
     staged: Arc<Staged>,
 }
 
@@ -59,6 +63,7 @@ impl Files {
             closes: Closes::start(proxy.clone(), runtime),
             drafts: Drafts::default(),
             prefetch: Prefetch::default(),
+            recent_names: RecentNames::default(),
             staged: Staged::start(runtime),
         }
     }
@@ -81,6 +86,10 @@ impl Files {
 
     pub fn prefetch(&self) -> &Prefetch {
         &self.prefetch
+    }
+
+    pub fn recent_names(&self) -> &RecentNames {
+        &self.recent_names
     }
 
     pub fn staged(&self) -> &Staged {

@@ -19,7 +19,7 @@ use crate::abi::translate::file_type;
 use crate::callers::rights::READ;
 use crate::files::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
-use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Query};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Location, Query};
 use keelfs_proxy::ask::{self, Ask, PAGE_ENTRIES, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -75,8 +75,21 @@ impl Call {
         }
         // `..` shows the directory itself if its parent is outside the mount, or is deleted, as that of a removed
         // directory may be.
-        let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
-        listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(own))
+        let parent = if ino == self.mounted.root.ino() { None } else { self.parent_number(ino).await };
+        // A listing shows only the number and the kind of an entry, and the parent is a directory too.
+        listing.add(OFFSET_DOT_DOT, b"..", &Attributes { ino: parent.unwrap_or(own.ino), ..*own })
+    }
+
+    /// The number of a directory's parent. A directory has only one name, so a cached lookup that finds the directory
+    /// also shows its parent. That saves the query `Parent`, whose answer each change of the parent outdates.
+    async fn parent_number(&self, ino: Ino) -> Option<Ino> {
+        if let Some(Location { parent, name }) = self.mounted.files.recent_names().of_directory(ino)
+            && let Some(Ok(Answer::Attributes(found))) = self.cached(&Query::Lookup { parent, name })
+            && found.ino == ino
+        {
+            return Some(parent);
+        }
+        self.ask(ask::parent(ino)).await.ok().map(|parent| parent.ino)
     }
 
     /// Add the other entries after `offset`, page by page, until the reply is full or the listing complete.

@@ -13,7 +13,7 @@ use crate::abi::translate;
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::operations::call::{Call, typed};
 use fuser::Errno;
-use keelfs_fs::{Answer, Attributes, Ino, Location, Query};
+use keelfs_fs::{Answer, Attributes, FileKind, Ino, Location, Query};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 
@@ -71,6 +71,9 @@ impl Call {
     /// The reply to a lookup whose `query` has `found` an inode, with what the kernel may cache of it.
     async fn found_entry(&self, at: Location, found: Attributes, query: Query) -> Result<Entry, Errno> {
         self.record_name_for_locks(found.ino, &at);
+        if found.kind == FileKind::Directory {
+            self.mounted.files.recent_names().note_directory(found.ino, &at);
+        }
         let entry = self.entry(found).await?;
         let may_cache_name = self.try_grant_name(at, &found).await;
 

@@ -37,6 +37,18 @@ fn a_mount_sees_its_own_changes_without_being_told() {
     note_count("queries under a lease: 1000 own changes", leased, 500..=5000);
 }
 
+#[test]
+fn a_listing_needs_no_query_for_the_parent() {
+    let cluster = Cluster::start(1, [1]);
+    let directories: Vec<_> = (0..100).map(|number| cluster.at(1).join(format!("d{number}"))).collect();
+    directories.iter().for_each(|directory| fs::create_dir(directory).expect("a directory"));
+    let before = requests(&cluster, 1, "leased_query");
+    for directory in &directories {
+        assert_eq!(fs::read_dir(directory).expect("a listing").count(), 0);
+    }
+    note_count("queries under a lease: 100 listings", requests(&cluster, 1, "leased_query") - before, 50..=149);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
     const WRITERS: usize = 50;
