@@ -202,6 +202,13 @@ reboot_at_once() {
         expect_exit "$machine" 0 255
         expect_said "$machine" '^ordering the reboot'
     done
+    await "cron suspects no node" is_no_node_suspected
+}
+
+# The recipes report a node that is down at most of their checks, whatever the reason. Rounds of reboots without a pause would be such
+# a case. So the next round waits until the client's checks have seen that the nodes are back.
+is_no_node_suspected() {
+    on web cat /run/keelfs-mail /run/keelfs-ping /run/keelfs-push | jq --exit-status --slurp 'all(.differences == {})'
 }
 
 # ansible ARGUMENT…: with the group `keelfs` of the nodes.
