@@ -122,12 +122,18 @@ impl Connection {
         let message = messages::append_message(&request).map_err(unreachable)?;
         // `link.start` may wait, so release the request's entries now. The message has all that is needed.
         drop(request);
-        let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
+        let sent = Instant::now();
+        let response = link.start(message, sent + time).await.map_err(|e| rpc_error(io_error(e)))?;
 
         let node = self.node;
         let parts = self.parts.clone();
+        let is_heartbeat = self.purpose == Purpose::Control;
         Ok(async move {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
+            // Only a heartbeat measures the distance, because entries also wait for the follower's disk.
+            if is_heartbeat {
+                parts.distances.record(node, sent.elapsed());
+            }
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
             parts.disks.record_report(node, disk);
             // A follower with a lease reports which entries it has heard.
@@ -145,13 +151,8 @@ impl RaftNetworkV2<Types> for Connection {
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResponse {
         let link = self.link(self.purpose)?;
-        let sent = Instant::now();
-        let response = self.append(&link, request, self.append_time(&option)).await?.await;
-        // Only a heartbeat measures the distance, because entries also wait for the follower's disk.
-        if self.purpose == Purpose::Control && response.is_ok() {
-            self.parts.distances.record(self.node, sent.elapsed());
-        }
-        response
+        let response = self.append(&link, request, self.append_time(&option)).await?;
+        response.await
     }
 
     /// Send the requests of `input` in order, without waiting for each response. Returns the stream of their results.
