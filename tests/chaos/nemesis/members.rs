@@ -1,5 +1,5 @@
 //! Changes of the membership while clients work: a lost machine is replaced, the leader is removed and its machine
-//! joins again. Node ids are never reused.
+//! joins again. Node ids are never reused. The operator also moves the leadership.
 
 use super::{Context, Episode};
 use crate::cluster::{EXTRA_NODE, PATIENCE, wait};
@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Child;
+
+/// How `member lead` refuses a node that is not ready: by the node's own report, or by the leader's view.
+const REFUSALS: [&str; 2] = ["the leader: it ", "has not caught up"];
 
 /// A node's disk is lost, and a new node takes its place.
 pub fn replace(context: &mut Context) -> Episode {
@@ -87,6 +90,33 @@ pub fn add(context: &mut Context) -> Episode {
     }
     context.cluster.wait_until_healthy()?;
     context.note(format!("node {number} joined, voted and left"));
+    Ok(true)
+}
+
+/// `keelfs member lead` makes a random data node the leader.
+pub fn lead(context: &mut Context) -> Episode {
+    let (old, old_term) = context.cluster.wait_for_leader()?;
+    let excluded: Vec<u64> = context.cluster.witnesses().chain([old]).collect();
+    let place = context.nodes_but(&excluded, 1)[0];
+    let number = number_at(context, place)?.to_string();
+    let nodes = context.cluster.addresses_but(0);
+    match context.cluster.keelfs(&["member", "lead", &number, "--node", &nodes]) {
+        Ok(_) => {}
+        // Under load, a node may lag too much. The run is void if all are refused.
+        Err(why) if REFUSALS.iter().any(|refusal| why.contains(refusal)) => {
+            context.note(why);
+            return Ok(false);
+        }
+        Err(why) => return Err(why),
+    }
+    let (new, term) = context.cluster.wait_for_leader()?;
+    if new != place || term <= old_term {
+        return Err(format!("`member lead {number}` succeeded in term {old_term}, but {}", context.cluster.describe()));
+    }
+    context.note(format!("the leadership moved from node {old} in term {old_term} to node {new} in term {term}"));
+    // The calls that met the change of the leader should end within the episode.
+    context.hold(500, 1500);
+    context.cluster.wait_until_healthy()?;
     Ok(true)
 }
 

@@ -42,6 +42,7 @@ pub enum Needs {
     Clocks,
     /// The commands that change the membership.
     MemberVerbs,
+    MemberLead,
 }
 
 /// Whether the fault happened.
@@ -143,6 +144,7 @@ pub const ALL: &[Nemesis] = &[
     Nemesis { needs: Needs::MemberVerbs, ..plain("add", "26", members::add) },
     Nemesis { needs: Needs::MemberVerbs, ..plain("replace", "26", members::replace) },
     Nemesis { needs: Needs::MemberVerbs, ..plain("remove-leader", "26", members::remove_leader) },
+    Nemesis { needs: Needs::MemberLead, unnoticed: true, ..plain("member-lead", "27", members::lead) },
     wanting(&["expiry"], Nemesis { needs: Needs::Clocks, ..plain("clock", "28", clock::shift) }),
 ];
 
@@ -156,6 +158,9 @@ impl Nemesis {
         match self.needs {
             Needs::MemberVerbs if host::try_run(&[binary, "member", "--help"]).is_err() => {
                 Some("the program has no command `member`")
+            }
+            Needs::MemberLead if host::try_run(&[binary, "member", "lead", "--help"]).is_err() => {
+                Some("a program has no command `member lead`")
             }
             Needs::PacketFilter if !host::has("nft") => Some("nft is missing (Debian package nftables)"),
             Needs::Clocks if libfaketime().is_none() => Some("libfaketime is missing (Debian package faketime)"),
