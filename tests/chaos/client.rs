@@ -2,6 +2,7 @@
 //! stop the harness. It runs until its standard input ends.
 
 use crate::common::random::{Choose, Rng};
+use crate::far;
 use crate::history::{Answer, Call, Nanos, Outcome, Recorder, now};
 use crate::workload::{EPOCHS, Workload};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct Task {
     pub mounts: Vec<PathBuf>,
     /// The index of the client's own mount.
     pub own: usize,
+    /// The index of the far mount, which [rests](far::rests) for stretches.
+    pub far: Option<usize>,
     /// The number of the thread for the first of all workloads. No other process in the run has the same numbers.
     pub first_client: u64,
     /// The words that run keelfs on the machine of that mount, and those that name the cluster.
@@ -59,8 +62,14 @@ impl Worker<'_> {
         &self.task.mounts[self.task.own]
     }
 
-    pub fn mounts(&self) -> &[PathBuf] {
-        &self.task.mounts
+    /// All mounts, except one that rests.
+    pub fn mounts(&self) -> Vec<PathBuf> {
+        let usable = (0..self.task.mounts.len()).filter(|index| !self.rests(*index));
+        usable.map(|index| self.task.mounts[index].clone()).collect()
+    }
+
+    fn rests(&self, mount: usize) -> bool {
+        self.task.far == Some(mount) && far::rests(now() - self.task.started)
     }
 
     /// A subcommand of keelfs, on the client's machine.
@@ -78,20 +87,28 @@ impl Worker<'_> {
 
     /// A random mount, possibly the own one.
     pub fn any(&mut self) -> PathBuf {
-        self.rng.pick(&self.task.mounts).clone()
+        let mounts = self.mounts();
+        self.rng.pick(&mounts).clone()
     }
 
     pub fn running(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Pause for a random time between these, in milliseconds.
+    /// Pause for a random time between these, in milliseconds, and then for as long as the own mount rests.
     pub fn pause(&mut self, low: u64, high: u64) {
         let mut left = self.rng.u64(low..=high) * self.task.ease;
         while left > 0 && self.running() {
             let now = left.min(100);
             std::thread::sleep(Duration::from_millis(now));
             left -= now;
+        }
+        self.let_own_mount_rest();
+    }
+
+    fn let_own_mount_rest(&self) {
+        while self.rests(self.task.own) && self.running() {
+            std::thread::sleep(Duration::from_millis(20));
         }
     }
 
@@ -120,6 +137,8 @@ impl Worker<'_> {
     }
 
     pub fn call(&self, call: Call, act: impl FnOnce() -> io::Result<Answer>) -> Outcome {
+        // At a distance, the calls between two pauses can take longer than a whole rest.
+        self.let_own_mount_rest();
         self.recorder.call(self.client, self.workload, call, act)
     }
 

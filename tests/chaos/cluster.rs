@@ -292,8 +292,11 @@ impl Cluster {
     }
 
     async fn status_of(&self, id: u64, deadline: Instant) -> Option<NodeStatus> {
-        let at = SocketAddr::new(address(id).parse().ok()?, PORT);
-        Client::new(vec![at], self.id).ok()?.status_of(at, deadline).await.ok()
+        self.client_of(id)?.status_of(socket_address(id), deadline).await.ok()
+    }
+
+    pub fn client_of(&self, place: u64) -> Option<Client> {
+        Client::new(vec![socket_address(place)], self.id).ok()
     }
 
     /// The id of the node at this place. The ids of replaced nodes differ from their places.
@@ -451,6 +454,10 @@ impl Cluster {
         }
         wrong
     }
+}
+
+pub fn socket_address(place: u64) -> SocketAddr {
+    SocketAddr::new(address(place).parse().expect("an IP address"), PORT)
 }
 
 /// The address of a place ends in its number.

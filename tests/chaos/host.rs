@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// The names of all our namespaces begin with this, followed by the process id of the harness.
 const PREFIX: &str = "keel-chaos-";
+/// The bridge in the central namespace.
+pub const BRIDGE: &str = "bridge";
 
 /// Run a command and return its output.
 pub fn try_run(words: &[&str]) -> Result<String, String> {
@@ -69,19 +71,19 @@ impl Network {
         let hub = network.name(0);
         run(&["ip", "netns", "add", &hub]);
         run(&["ip", "-n", &hub, "link", "set", "lo", "up"]);
-        run(&["ip", "-n", &hub, "link", "add", "bridge", "type", "bridge"]);
-        run(&["ip", "-n", &hub, "address", "add", "10.77.0.254/24", "dev", "bridge"]);
-        run(&["ip", "-n", &hub, "link", "set", "bridge", "up"]);
+        run(&["ip", "-n", &hub, "link", "add", BRIDGE, "type", "bridge"]);
+        run(&["ip", "-n", &hub, "address", "add", "10.77.0.254/24", "dev", BRIDGE]);
+        run(&["ip", "-n", &hub, "link", "set", BRIDGE, "up"]);
         (1..=nodes).for_each(|node| network.join(node));
         enter(&hub);
         network
     }
 
     fn join(&self, node: u64) {
-        let (hub, own, port) = (self.name(0), self.name(node), format!("to{node}"));
+        let (hub, own, port) = (self.name(0), self.name(node), port(node));
         run(&["ip", "netns", "add", &own]);
         run(&["ip", "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &own]);
-        run(&["ip", "-n", &hub, "link", "set", &port, "master", "bridge", "up"]);
+        run(&["ip", "-n", &hub, "link", "set", &port, "master", BRIDGE, "up"]);
         run(&["ip", "-n", &own, "link", "set", "lo", "up"]);
         run(&["ip", "-n", &own, "address", "add", &format!("{}/24", address(node)), "dev", "eth0"]);
         run(&["ip", "-n", &own, "link", "set", "eth0", "up"]);
@@ -146,6 +148,11 @@ impl Drop for Network {
 
 fn counted(ruleset: &str) -> u64 {
     ruleset.split("counter packets ").skip(1).filter_map(|rest| rest.split(' ').next()?.parse::<u64>().ok()).sum()
+}
+
+/// The device in the central namespace that leads to a node.
+pub fn port(node: u64) -> String {
+    format!("to{node}")
 }
 
 pub fn address(node: u64) -> String {

@@ -8,6 +8,7 @@
 //! | `host`, `disk` | namespaces and packet filters; loop-mounted disks that lose power, fill up and fail |
 //! | `cluster` | the processes and their status |
 //! | `nemesis` | the faults |
+//! | `far` | a node and a mount that are 80 ms away |
 //! | `mixed` | what nodes of two releases exchange before the faults |
 //! | `client`, `workload` | what clients do, and how each workload is checked |
 //! | `history`, `final_tree`, `logcheck` | what clients saw; the tree at the end; the committed log |
@@ -26,6 +27,7 @@ mod client;
 mod cluster;
 mod disk;
 mod failover;
+mod far;
 mod final_tree;
 mod history;
 mod host;
@@ -38,6 +40,7 @@ mod workload;
 
 use clap::Parser;
 use cluster::Setup;
+use far::Link;
 use host::Network;
 use nemesis::Nemesis;
 use run::{Plan, Report};
@@ -86,6 +89,12 @@ struct Arguments {
     /// Make a minority of the nodes witnesses
     #[arg(long)]
     witnesses: bool,
+    /// Put the last node and its mount 80 ms away from the others
+    #[arg(long, conflicts_with = "failover")]
+    far: bool,
+    /// Lose this share of the packets to and from the far node
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, requires = "far")]
+    loss: u8,
     /// A workload that each run has, beside random ones
     #[arg(long)]
     workload: Option<String>,
@@ -165,11 +174,12 @@ fn chosen(arguments: &Arguments) -> Result<Vec<&'static Nemesis>, String> {
         [] => nemesis::ALL.iter().map(|nemesis| nemesis.name).collect(),
         named => named.iter().map(String::as_str).collect(),
     };
-    let binary = binary(arguments).display().to_string();
+    let mut programs = vec![binary(arguments)];
+    programs.extend(arguments.mixed.clone());
     let (mut chosen, mut skipped) = (Vec::new(), 0);
     for name in names {
         let nemesis = nemesis::named(name).ok_or_else(|| format!("there is no nemesis {name}; --list lists them"))?;
-        match nemesis.lacks(&binary) {
+        match programs.iter().find_map(|program| nemesis.lacks(&program.to_string_lossy())) {
             Some(why) => {
                 println!("chaos: SKIPPED: {name}: {why}");
                 skipped += 1;
@@ -235,6 +245,7 @@ struct Totals {
 fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, network: &Rc<Network>) -> bool {
     let now = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let first_seed = arguments.seed.unwrap_or_else(|| now().as_secs());
+    let far = arguments.far.then(|| Rc::new(Link::build(arguments.size(), arguments.loss)));
     let (begun, mut totals) = (Instant::now(), Totals::default());
     for number in 0..arguments.runs.unwrap_or(chosen.len()) {
         // The nemesis depends on the seed, so that seed and list repeat a run.
@@ -254,6 +265,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             write_behind: arguments.write_behind,
             size: arguments.size(),
             witnesses: arguments.witnesses,
+            far: far.clone(),
             workload: arguments.workload.clone(),
         };
         let run_begun = Instant::now();

@@ -3,6 +3,7 @@
 use crate::client::{THIS_PROGRAM, Task};
 use crate::cluster::{Cluster, PATIENCE, Setup, wait};
 use crate::common::random::{Choose, Rng};
+use crate::far::{self, Link, Observer};
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
 use crate::host::{self, Network, until};
@@ -56,6 +57,7 @@ pub struct Plan {
     pub write_behind: bool,
     pub size: u64,
     pub witnesses: bool,
+    pub far: Option<Rc<Link>>,
     pub workload: Option<String>,
 }
 
@@ -126,6 +128,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     let started = now();
     let main_phase = Phase { suffix: "", first_client: 0, workloads: &report.workloads, ease: plan.ease, started };
     let mut clients = Clients::start(&cluster, plan, &main_phase)?;
+    let observer = plan.far.as_deref().map(|link| Observer::start(&cluster, link)).transpose()?;
     std::thread::sleep(WARM_UP);
     if plan.mixed.is_some() {
         // The release that leads last meets the first fault.
@@ -145,6 +148,9 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     }
     fs::write(plan.directory.join(CLOCKS_ARE_RIGHT), "").map_err(|e| format!("cannot notify the clients: {e}"))?;
     std::thread::sleep(if clocks { COOL_DOWN_OF_CLOCKS } else { COOL_DOWN * plan.ease as u32 });
+    if let Some(observer) = observer {
+        observer.finish(report);
+    }
     report.violations.extend(clients.stop());
     stages.end("clients");
     let mut history = load(&clients.histories)?;
@@ -297,14 +303,17 @@ impl Clients {
         let mounts: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.mount.clone()).collect();
         let mut clients = Clients { processes: Vec::new(), histories: Vec::new() };
         let clocks = plan.nemesis.needs == Needs::Clocks;
+        let far = plan.far.as_ref().map(|link| link.place as usize - 1);
         for own in 0..mounts.len() {
+            let workloads = phase.workloads.iter().filter(|name| far != Some(own) || far::WORKLOADS.contains(name));
             let history = plan.directory.join(format!("history{}{}.jsonl", own + 1, phase.suffix));
             let task = Task {
                 mounts: mounts.clone(),
                 own,
+                far,
                 first_client: (own as u64 + 1) * 100 + phase.first_client,
                 keelfs: cluster.client_command(own as u64 + 1),
-                workloads: phase.workloads.iter().map(|name| (*name).to_owned()).collect(),
+                workloads: workloads.map(|name| (*name).to_owned()).collect(),
                 seed: plan.seed,
                 history: history.clone(),
                 started: phase.started,
