@@ -74,12 +74,6 @@ async fn sample(client: &Client, place: u64) -> Option<Sample> {
     let metrics = client.metrics_of(status.node, address, Instant::now() + RESPONSE_TIME).await?;
     let term = gauge(&metrics, "keelfs_raft_term")?;
     let clients = gauge(&metrics, r#"keelfs_leases{holder="client"}"#)?;
-    eprintln!(
-        "DEBUG {} {took:?} {:?} {term} {} {clients}",
-        crate::history::now() / 1000000,
-        asked.elapsed(),
-        status.replica.role
-    );
     Some(Sample { took, term, has_leased_client: clients > 0 })
 }
 
