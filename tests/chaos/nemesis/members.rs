@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Child;
+use std::time::Instant;
 
 /// How `member lead` refuses a node that is not ready: by the node's own report, or by the leader's view.
 const REFUSALS: [&str; 2] = ["the leader: it ", "has not caught up"];
@@ -100,6 +101,7 @@ pub fn lead(context: &mut Context) -> Episode {
     let place = context.nodes_but(&excluded, 1)[0];
     let number = number_at(context, place)?.to_string();
     let nodes = context.cluster.addresses_but(0);
+    let begun = Instant::now();
     match context.cluster.keelfs(&["member", "lead", &number, "--node", &nodes]) {
         Ok(_) => {}
         // Under load, a node may lag too much. The run is void if all are refused.
@@ -109,11 +111,12 @@ pub fn lead(context: &mut Context) -> Episode {
         }
         Err(why) => return Err(why),
     }
+    let took = begun.elapsed().as_secs_f64();
     let (new, term) = context.cluster.wait_for_leader()?;
     if new != place || term <= old_term {
         return Err(format!("`member lead {number}` succeeded in term {old_term}, but {}", context.cluster.describe()));
     }
-    context.note(format!("the leadership moved from node {old} in term {old_term} to node {new} in term {term}"));
+    context.note(format!("the leadership moved from node {old} to node {new} in {took:.1} s; the term is {term}"));
     // The calls that met the change of the leader should end within the episode.
     context.hold(500, 1500);
     context.cluster.wait_until_healthy()?;
