@@ -12,6 +12,7 @@ from pathlib import Path
 import calls
 import cas
 import change
+import distance
 import large
 import machine
 import memory
@@ -34,6 +35,7 @@ PARTS: dict[str, Callable[[Options], None]] = {
     "cas": cas.measure,
     "rest": rest.measure,
     "witness": witness.measure,
+    "distance": distance.measure,
 }
 JOBS: dict[str, Collection[str]] = {"programs": programs.JOBS, "services": services.JOBS}
 # These columns take long, and docs/performance.md does not have them.

@@ -1,4 +1,4 @@
-"""A cluster of keelfs with one mount. `keelfs cluster` does not fit, because its nodes share one network namespace."""
+"""A cluster of keelfs and its mounts. `keelfs cluster` does not fit, because its nodes share one network namespace."""
 
 import itertools
 import json
@@ -38,7 +38,7 @@ class Cluster:
         self.hosts = dict(enumerate(hosts, start=1))
         self.addresses = {node: f"{host.address}:{next(PORTS)}" for node, host in self.hosts.items()}
         self.founders = list(self.hosts)[: len(hosts) - witnesses]
-        self.mount_process: Server | None = None
+        self.mounts: dict[Path, Server] = {}
         self.serve_commands: dict[int, list[Word]] = {}
         if has_keys:
             run(program, "keys", "create", self.directory / "authority")
@@ -95,22 +95,22 @@ class Cluster:
 
     def mount(self, writes_behind: bool) -> Path:
         """Mounts beside a follower, as most machines of a cluster do. Returns the mount point."""
-        node = self.with_role("follower")
-        point = self.directory / "mnt"
+        return self.mount_beside(self.with_role("follower"), writes_behind)
+
+    def mount_beside(self, node: int, writes_behind: bool) -> Path:
+        point = self.directory / f"mnt-{node}"
         point.mkdir()
         command = [*self.hosts[node].enter, self.program, "mount", self.addresses[node], point, *self.client_keys]
         if writes_behind:
             command += ["-o", "write-behind"]
-        self.mount_process = start(self.directory / "mount.log", *command)
+        self.mounts[point] = start(f"{point}.log", *command)
         wait_for("the mount of keelfs", point.is_mount)
         return point
 
     def destroy(self) -> None:
-        processes = list(self.processes.values())
-        if self.mount_process:
-            run(self.program, "umount", self.directory / "mnt")
-            processes.append(self.mount_process)
-        for process in processes:
+        for point in self.mounts:
+            run(self.program, "umount", point)
+        for process in [*self.processes.values(), *self.mounts.values()]:
             process.kill()
             process.wait()
         shutil.rmtree(self.directory)

@@ -1,4 +1,4 @@
-"""MooseFS with one master and five copies. It has its default options, except that it gets no higher priority.
+"""MooseFS with one master and a copy on each host. It has its default options, but gets no higher priority.
 
 With these options, its servers do not sync when a program does. So the slow hosts delay only its network.
 """
@@ -12,22 +12,29 @@ COPIES = 5
 
 
 def mount(hosts: list[Host] | None = None) -> Path:
-    """Each host has a chunk server.
-
-    The master and the mount are on different hosts, like the leader and the mount of keelfs.
-    """
+    """The master and the mount are on different hosts, like the leader and the mount of keelfs."""
     hosts = hosts or [Host(own_address())] * COPIES
-    master, client = hosts[:2]
+    return mount_on(hosts, clients=[hosts[1]])[0]
+
+
+def mount_on(hosts: list[Host], clients: list[Host]) -> list[Path]:
+    """Each host has a chunk server, and the first has the master too. Returns the mount point of each client."""
+    master = hosts[0]
+    copies = len(hosts)
     directory = new_directory("moosefs")
-    point = directory / "mnt"
-    point.mkdir()
     start_master(master, directory / "master")
-    command: list[Word] = [*client.enter, "mfsmount", point, "-H", master.address, "-o", "mfsnice=0"]
-    wait_for("the master of MooseFS", lambda: run(*command) is not None)
+    points = [start_client(client, directory / f"mnt-{number}", master) for number, client in enumerate(clients)]
     for number, host in enumerate(hosts):
         start_chunk_server(host, directory / f"server-{number}", master.address, 9500 + number)
-    run(*client.enter, "mfssetgoal", COPIES, point)
-    wait_for(f"{COPIES} copies in MooseFS", lambda: copies_of_new_file(client, point) == COPIES)
+    run(*clients[0].enter, "mfssetgoal", copies, points[0])
+    wait_for(f"{copies} copies in MooseFS", lambda: copies_of_new_file(clients[0], points[0]) == copies)
+    return points
+
+
+def start_client(host: Host, point: Path, master: Host) -> Path:
+    point.mkdir()
+    command: list[Word] = [*host.enter, "mfsmount", point, "-H", master.address, "-o", "mfsnice=0"]
+    wait_for("the master of MooseFS", lambda: run(*command) is not None)
     return point
 
 

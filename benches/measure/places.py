@@ -39,6 +39,7 @@ class LocalDisk:
 
 
 Place = Keelfs | Peer | LocalDisk
+MOOSEFS = Peer("MooseFS", moosefs.mount)
 
 
 def known(program: str, against: str) -> dict[str, Place]:
@@ -49,7 +50,7 @@ def known(program: str, against: str) -> dict[str, Place]:
     if against:
         places["against-default"] = Keelfs("against: default", against, writes_behind=False)
         places["against-write-behind"] = Keelfs("against: `write-behind`", against, writes_behind=True)
-    places["moosefs"] = Peer("MooseFS", moosefs.mount)
+    places["moosefs"] = MOOSEFS
     places["glusterfs"] = Peer("GlusterFS", glusterfs.mount)
     places["local"] = LocalDisk()
     places["slow-write-behind"] = Keelfs("slow `write-behind`", program, writes_behind=True, is_slow=True)
@@ -66,6 +67,8 @@ def is_in_part(place: Place, part: str) -> bool:
         return part in ("machine", "services")
     if place.is_slow:
         return part in ("machine", "programs", "services")
+    if part == "distance":
+        return isinstance(place, Keelfs) or place is MOOSEFS
     return True
 
 

@@ -27,24 +27,34 @@ print(statistics.median(seconds))
 @functools.cache
 def hosts() -> list[Host]:
     """Creates the hosts at the first call. All slow places share them."""
-    directory = new_directory("slow")
-    for name in ("relay", "slow_sync"):
-        run("cc", "-O2", "-pthread", "-o", directory / name, Path(__file__).with_name(f"{name}.c"))
+    disk = (compiled("slow_sync"), str(SYNC_US))
     # The last device stays in this namespace, which asks the nodes for their status.
     devices = [f"slow{number}" for number in range(1, HOSTS + 2)]
-    # A real network does not wait for a processor.
-    start(directory / "relay.log", "nice", "-n", "-20", directory / "relay", str(ROUND_TRIP_US // 2), *devices)
-    wait_for("the devices of the relay", lambda: run("ip", "link", "show", devices[-1]))
+    start_relay(ROUND_TRIP_US, devices)
     connect(Host(address(HOSTS + 1)), devices[-1])
-    return [new_host(number, device, directory / "slow_sync") for number, device in enumerate(devices[:-1], start=1)]
+    return [new_host(number, device, disk) for number, device in enumerate(devices[:-1], start=1)]
+
+
+def compiled(name: str) -> Path:
+    program = new_directory(name) / name
+    run("cc", "-O2", "-pthread", "-o", program, Path(__file__).with_name(f"{name}.c"))
+    return program
+
+
+def start_relay(round_trip_us: int, devices: list[str]) -> None:
+    """The first device gets the packets for address(1), and so on."""
+    relay = compiled("relay")
+    # A real network does not wait for a processor.
+    start(f"{relay}.log", "nice", "-n", "-20", relay, round_trip_us // 2, *devices)
+    wait_for("the devices of the relay", lambda: run("ip", "link", "show", devices[-1]))
 
 
 def address(number: int) -> str:
     return f"203.0.113.{number}"
 
 
-def new_host(number: int, device: str, slow_sync: Path) -> Host:
-    host = Host(address(number), enter=("nsenter", f"--net=/run/netns/{device}"), disk=(slow_sync, str(SYNC_US)))
+def new_host(number: int, device: str, disk: tuple[Word, ...] = ()) -> Host:
+    host = Host(address(number), enter=("nsenter", f"--net=/run/netns/{device}"), disk=disk)
     run("ip", "netns", "add", device)
     run("ip", "link", "set", device, "netns", device)
     run(*host.enter, "ip", "link", "set", "lo", "up")
@@ -72,11 +82,15 @@ def round_trip(host: Host) -> None:
         raise Failure(f"cannot reach {host.address} through the relay")
 
 
+def median_round_trip_us(host: Host) -> float:
+    return 1e6 * statistics.median(timeit.repeat(lambda: round_trip(host), number=1, repeat=PROBES))
+
+
 def verify() -> str:
     """Returns a sentence with the delays that a host really has."""
     host = hosts()[0]
     disk_us = sync_us(new_directory("probe"), host.disk)
-    network_us = 1e6 * statistics.median(timeit.repeat(lambda: round_trip(host), number=1, repeat=PROBES))
+    network_us = median_round_trip_us(host)
     found = f"a sync took {disk_us / 1000:.2f} ms, and a round trip {network_us / 1000:.2f} ms"
     if disk_us < SYNC_US or network_us < ROUND_TRIP_US:
         raise Failure(f"the slow hosts are too fast: {found}")
