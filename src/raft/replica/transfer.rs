@@ -51,8 +51,14 @@ impl Replica {
 
     /// Wait until all leases that this leader has given have ended, and then ask openraft to transfer leadership.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TryError> {
-        self.parts.leases.end_promises().await;
-        self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
+        // A leader that has begun to end its leases gives no more in this term. So the transfer has a task of its own,
+        // and goes on even if the caller gives up.
+        let replica = self.clone();
+        let transfer = tokio::spawn(async move {
+            replica.parts.leases.end_promises().await;
+            replica.raft.trigger().transfer_leader(to).await.map_err(|fatal| replica.stopped(&fatal))
+        });
+        transfer.await.unwrap_or_else(|error| Err(TryError::Stopped { why: error.to_string() }))
     }
 
     /// For tests: campaign now, as a node does whose clock is too fast.

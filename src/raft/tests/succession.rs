@@ -83,3 +83,19 @@ async fn a_leader_hands_over_to_voters_that_have_just_restarted() {
     let successor = leader.transfer_to_successor().await.expect("a successor");
     assert_eq!(cluster.leader().await.id(), successor);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_is_completed_although_its_caller_gives_up() {
+    let cluster = Cluster::start(3).await;
+    cluster.set_election_timeouts(false).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.running().into_iter().find(|replica| replica.id() != leader.id()).unwrap();
+    leader.wait_for_restarted_voters().await;
+    // The transfer must wait for the end of the follower's lease.
+    while follower.leases().answer(Instant::now() + PATIENCE, |_| ((), Some(Vec::new()))).await.is_none() {
+        tokio::time::sleep(TIMING.heartbeat).await;
+    }
+    let term = leader.status().term;
+    let _ = leader.transfer_leader(follower.id()).now_or_never();
+    expect_election(&cluster, term).await;
+}

@@ -15,13 +15,13 @@ pub(super) async fn lead(args: OneMemberArgs, output: Output) -> ExitResult {
     let node = find_member(&roster, &args.member)?;
     let what = format!("make node {node} the leader");
 
-    // The leader checks the node too. But some faults, such as deleted files, show only in the node's own report.
-    if roster.leader != Some(node)
-        && let Some(fault) = remote.readiness(&roster).await.unready.get(&node)
-    {
-        return Err(ExitError::failed(format!("cannot {what}: it {fault}")));
+    if roster.leader != Some(node) {
+        // The leader checks the node too. But some faults, such as deleted files, show only in the node's own report.
+        if let Some(fault) = remote.readiness(&roster).await.unready.get(&node) {
+            return Err(ExitError::failed(format!("cannot {what}: it {fault}")));
+        }
+        change_members(&remote, MemberChange::Lead { node }, &what).await?;
     }
-    change_members(&remote, MemberChange::Lead { node }, &what).await?;
 
     // The former leader has only seen the election. Check the result, with a new time limit.
     let remote = find::cluster(&args.remote)?;
