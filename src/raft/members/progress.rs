@@ -57,7 +57,8 @@ pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex)
 /// caller's condition `able`.
 ///
 /// The successor should be up to date, because changes wait until it has all entries. Of such voters, it should be one
-/// of the nearest, so that leadership stays at this site. A voter of unknown lag or distance is the last choice.
+/// of the nearest, so that leadership stays at this site. But if this site has no majority, another site may have one,
+/// and comes first. A voter of unknown lag or distance is the last choice.
 pub fn successor(
     metrics: &RaftMetrics<Types>,
     distances: &Distances,
@@ -66,11 +67,19 @@ pub fn successor(
 ) -> Option<NodeId> {
     let lag_of = |node: &NodeId| lag(metrics, *node).unwrap_or(u64::MAX);
     let round_trip_to = |node: &NodeId| distances.round_trip(*node).unwrap_or(Duration::MAX);
-    let mut candidates = &Voters::of(&metrics.membership_config).all() & &responding(metrics, within);
+    let voters = Voters::of(&metrics.membership_config);
+    let mut candidates = &voters.all() & &responding(metrics, within);
     candidates.retain(|node| *node != metrics.id && able(*node));
 
     let smallest_lag = candidates.iter().map(lag_of).min()?;
     candidates.retain(|node| lag_of(node) <= smallest_lag.saturating_add(SMALL_LAG));
+
+    let is_elsewhere = |node: NodeId| distances.round_trip(node).is_some_and(|time| time > NEAR_TIME);
+    let has_majority_here = voters.have_majority(|node| node == metrics.id || !is_elsewhere(node));
+    if !has_majority_here && candidates.iter().any(|node| is_elsewhere(*node)) {
+        candidates.retain(|node| is_elsewhere(*node));
+    }
+
     let shortest = candidates.iter().map(round_trip_to).min()?;
     candidates.retain(|node| round_trip_to(node) <= shortest.saturating_add(NEAR_TIME));
     candidates.into_iter().min_by_key(lag_of)
@@ -109,11 +118,12 @@ mod tests {
         assert_eq!(successor(&[1, 3], &[1, 3]), None);
         assert_eq!((lag(&metrics, 4), lag(&metrics, 6)), (Some(2), None));
 
-        for (node, milliseconds) in [(2, 5), (4, 1), (5, 80), (7, 1)] {
+        for (node, milliseconds) in [(2, 5), (4, 1), (5, 80), (7, 1), (8, 80), (9, 80)] {
             distances.record(node, Duration::from_millis(milliseconds));
         }
         assert_eq!(successor(&[1, 4, 5], &[4, 5]), Some(4), "5 lags less, but is far");
         assert_eq!(successor(&[1, 2, 4], &[2, 4]), Some(2), "both are near");
         assert_eq!(successor(&[1, 5, 7], &[5, 7]), Some(5), "7 is near, but far behind");
+        assert_eq!(successor(&[1, 4, 5, 8, 9], &[4, 5]), Some(5), "the majority is at the far site");
     }
 }
