@@ -7,6 +7,8 @@
 //!   seconds, and many changes have waited for it.
 //! * If the client or its node is far away, each change waits for a long round trip. At 80 ms, the client gives the
 //!   lease back after two changes.
+//! * But a far client that needs its lease again and again is in [steady use](Returns), as by a web server. Filling its
+//!   cache each time would make it very slow, so it keeps the lease through short pauses.
 
 use keelfs_base::round_trip::RoundTrips;
 use keelfs_base::timing::{NEAR_TIME, UNUSED_LEASE_COST_MAX};
@@ -19,10 +21,45 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 const IDLE_INVALIDATIONS: u32 = 100;
 /// With fewer invalidations, the lease costs only its renewals. Then the client gives it back after this idle time.
 const QUIET_IDLE_TIME: Duration = Duration::from_secs(60 * 60);
+/// A client is in steady use if it has needed a lease again within `PAUSE_TIME`, `QUICK_RETURNS` times in a row.
+const PAUSE_TIME: Duration = Duration::from_secs(2);
+const QUICK_RETURNS: u32 = 3;
+
+/// How soon a client has needed a lease again after it has given one back.
+#[derive(Default)]
+pub(super) struct Returns {
+    last_at: Option<Instant>,
+    quick_in_a_row: u32,
+}
+
+impl Returns {
+    pub(super) fn record_return(&mut self, now: Instant) {
+        self.last_at = Some(now);
+    }
+
+    /// Begin to watch a new lease.
+    pub(super) fn begin_lease(&mut self, now: Instant) -> Idleness {
+        if let Some(returned_at) = self.last_at.take() {
+            let is_quick = now < returned_at + PAUSE_TIME;
+            self.quick_in_a_row = if is_quick { self.quick_in_a_row.saturating_add(1) } else { 0 };
+        }
+        let is_in_steady_use = self.quick_in_a_row >= QUICK_RETURNS;
+        Idleness {
+            last_use: now,
+            pause_allowed: if is_in_steady_use { PAUSE_TIME } else { Duration::ZERO },
+            invalidations: 0,
+            to_node: RoundTrips::default(),
+            node_total: Duration::ZERO,
+            node_total_at_last_use: None,
+        }
+    }
+}
 
 /// What one lease has cost since the cache was last used.
 pub(super) struct Idleness {
     last_use: Instant,
+    /// For so long after a use, the lease is kept whatever it costs.
+    pause_allowed: Duration,
     invalidations: u32,
     to_node: RoundTrips,
     /// The newest [`LeaseCost::node_total`], and its value at the last use. A client's lease makes its node keep a lease
@@ -32,16 +69,6 @@ pub(super) struct Idleness {
 }
 
 impl Idleness {
-    pub(super) fn new(now: Instant) -> Idleness {
-        Idleness {
-            last_use: now,
-            invalidations: 0,
-            to_node: RoundTrips::default(),
-            node_total: Duration::ZERO,
-            node_total_at_last_use: None,
-        }
-    }
-
     /// `waited` is the time from the request to this response.
     pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>, waited: Duration) {
         let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
@@ -63,7 +90,9 @@ impl Idleness {
 
     pub(super) fn should_return_lease(&self, now: Instant) -> bool {
         let idle_time = if self.invalidations < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
-        now >= self.last_use + idle_time || self.cost_of_distance() >= UNUSED_LEASE_COST_MAX
+        let idle_for = now.saturating_duration_since(self.last_use);
+        let is_too_costly = idle_for >= self.pause_allowed && self.cost_of_distance() >= UNUSED_LEASE_COST_MAX;
+        idle_for >= idle_time || is_too_costly
     }
 
     /// How long changes have waited since the last use because this client or its node is far away.
@@ -81,8 +110,11 @@ mod tests {
     /// After how many changes, 10 ms apart, an idle client returns its lease. Each change waits `node_delay` for the
     /// client's node, which is `round_trip` away from the client. Both are milliseconds.
     fn changes_until_return(round_trip: u64, node_delay: u64) -> u64 {
-        let start = Instant::now();
-        let mut idleness = Idleness::new(start);
+        changes_until_return_of(&mut Returns::default(), Instant::now(), round_trip, node_delay)
+    }
+
+    fn changes_until_return_of(returns: &mut Returns, start: Instant, round_trip: u64, node_delay: u64) -> u64 {
+        let mut idleness = returns.begin_lease(start);
         let held = Duration::from_millis(100);
         let everything = Invalidation { through: 0, objects: None };
         for change in 0.. {
@@ -91,7 +123,9 @@ mod tests {
             if change == 0 {
                 idleness.record_use(start);
             }
-            if idleness.should_return_lease(start + Duration::from_millis(10 * change)) {
+            let now = start + Duration::from_millis(10 * change);
+            if idleness.should_return_lease(now) {
+                returns.record_return(now);
                 return change;
             }
         }
@@ -104,5 +138,13 @@ mod tests {
         assert_eq!(changes_until_return(1, 80), 2, "a far node");
         assert_eq!(changes_until_return(80, 0), 2, "a far client");
         assert_eq!(changes_until_return(15, 0), 10);
+    }
+
+    #[test]
+    fn a_far_client_in_steady_use_keeps_its_lease_through_short_pauses() {
+        let start = Instant::now();
+        let mut returns = Returns::default();
+        let used_at = |second| changes_until_return_of(&mut returns, start + Duration::from_secs(second), 80, 0);
+        assert_eq!([0, 1, 2, 3, 13, 23].map(used_at), [2, 2, 2, 200, 2, 2]);
     }
 }

@@ -15,7 +15,7 @@
 
 use super::Client;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
-use super::idleness::Idleness;
+use super::idleness::{Idleness, Returns};
 use keelfs_protocol::{NameSession, TryError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -55,6 +55,7 @@ impl LeaseEnd {
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
 /// is in this process, and so has no address at which to ask for a lease.
 pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
+    let mut returns = Returns::default();
     loop {
         lease_wanted.notified().await;
         let Some(cache) = cache.upgrade() else { return };
@@ -62,7 +63,11 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
         // The node knows a lease by a number that the client chooses. Each lease gets a new random number, because the
         // node may still have its record of the previous lease, and would take the same number as a renewal of that.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
-        let end = renew_while_needed(&client, &cache, node, number).await;
+        let idleness = returns.begin_lease(Instant::now());
+        let end = renew_while_needed(&client, &cache, node, number, idleness).await;
+        if matches!(end, LeaseEnd::NoLongerNeeded) {
+            returns.record_return(Instant::now());
+        }
 
         cache.end_lease();
         // Changes then need not wait for the lease to run out.
@@ -73,11 +78,16 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
 }
 
 /// Get the lease with this number, and renew it as long as it is used.
-async fn renew_while_needed(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> LeaseEnd {
+async fn renew_while_needed(
+    client: &Client,
+    cache: &Cache,
+    node: SocketAddr,
+    number: u64,
+    mut idleness: Idleness,
+) -> LeaseEnd {
     let mut kind = RenewalKind::First;
     // The cache has applied the invalidations up to this log index, which the next request confirms.
     let mut dropped_through = 0;
-    let mut idleness = Idleness::new(Instant::now());
     let mut named_session = None;
     loop {
         let sent = Instant::now();
