@@ -71,8 +71,9 @@ watch_majority() {
     done
     sleep 1
     while sleep 0.05; do
-        # The port 7700, in the state LISTEN.
-        listening=$({ grep --files-with-matches ':1E14 0*:0000 0A' "${sockets[@]}" || true; } | cut -d / -f 3 | uniq | wc -l)
+        # The machines are read one after another, and meanwhile one node may start and the next one stop. So all are read twice, and a
+        # node is down only if it is missing both times. The pattern is the port 7700, in the state LISTEN.
+        listening=$({ grep --files-with-matches ':1E14 0*:0000 0A' "${sockets[@]}" "${sockets[@]}" || true; } | cut -d / -f 3 | sort -u | wc -l)
         if [ $((2 * listening)) -le ${#cluster_nodes[@]} ]; then
             echo "$(date +%T.%N) only $listening nodes listen" >>minorities
         fi
