@@ -21,12 +21,14 @@ use std::time::{Duration, Instant};
 
 /// How long a node may take to accept the connection and report its status, and then again for the rest of its report.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for the status of a node that answers the leader. Connecting takes a second longer for each lost packet.
+const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A running node counts as cut off if the leader has not heard it for so long.
 const CUT_OFF_SECONDS: u64 = 5;
 
 /// A report for each of these nodes.
 pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
-    let (reports, _metrics) = gather_with_metrics(client, nodes).await;
+    let (reports, _metrics) = gather_with_metrics(client, nodes, |_| NODE_TIMEOUT).await;
     reports
 }
 
@@ -38,7 +40,9 @@ pub async fn gather_members(
     roster: &Roster,
     addresses: BTreeMap<NodeId, SocketAddr>,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
-    let (found, metrics) = gather_with_metrics(client, addresses).await;
+    let is_running = |id| roster.nodes.get(&id).is_some_and(|entry| entry.answers == Some(true));
+    let status_time = |id| if is_running(id) { RUNNING_NODE_TIMEOUT } else { NODE_TIMEOUT };
+    let (found, metrics) = gather_with_metrics(client, addresses, status_time).await;
     let mut reports = Vec::new();
     for (&id, entry) in &roster.nodes {
         let host = entry.member.address.clone();
@@ -87,8 +91,10 @@ fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
 async fn gather_with_metrics(
     client: &ClusterClient,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+    status_time: impl Fn(NodeId) -> Duration,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
-    let answers = join_all(nodes.into_iter().map(|(id, address)| ask_node(client, id, address))).await;
+    let asked = nodes.into_iter().map(|(id, address)| ask_node(client, id, address, status_time(id)));
+    let answers = join_all(asked).await;
     let mut reports = Vec::new();
     let mut metrics = BTreeMap::new();
     for (report, text) in answers {
@@ -106,8 +112,13 @@ async fn gather_with_metrics(
 }
 
 /// What one node says about itself, and its metrics.
-async fn ask_node(client: &ClusterClient, id: NodeId, address: SocketAddr) -> (NodeReport, Option<String>) {
-    let status = status_of(client, id, address, Instant::now() + NODE_TIMEOUT).await;
+async fn ask_node(
+    client: &ClusterClient,
+    id: NodeId,
+    address: SocketAddr,
+    status_time: Duration,
+) -> (NodeReport, Option<String>) {
+    let status = status_of(client, id, address, Instant::now() + status_time).await;
     let mut report = NodeReport::of(id, address, status);
     // Connecting to a far node may have used up most of the first time limit.
     let deadline = Instant::now() + NODE_TIMEOUT;
