@@ -19,8 +19,9 @@ pub const WORKLOADS: &[&str] = &["register", "warm"];
 
 /// How long the far mount is used in each turn.
 const BUSY_TIME: Duration = Duration::from_millis(500);
-/// How long it rests afterwards. The calls that have begun must end in this time, and each takes several round trips.
-const REST_TIME: Duration = Duration::from_millis(1000);
+/// How long it rests afterwards. The calls that have begun must end in this time, and a mount in steady use returns its
+/// lease only after a pause of two seconds.
+const REST_TIME: Duration = Duration::from_secs(3);
 
 /// Whether the far mount rests at this time of a run. All clients compute the same turns, without talking.
 pub fn rests(since_start: Nanos) -> bool {
