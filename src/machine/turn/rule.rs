@@ -148,7 +148,7 @@ mod tests {
     /// The leader's roster of these voters, and of the learner 9.
     fn roster(voters: NodeId) -> Roster {
         let entry = |node| {
-            let member = Member::at(&format!("keel{node}:7700"));
+            let member = Member::at(format!("keel{node}:7700"));
             RosterEntry { member, voter: node != 9, incarnation: None, holds: 0, lag: None, answers: Some(true) }
         };
         let nodes = (1..=voters).chain([9]).map(|node| (node, entry(node))).collect();
