@@ -186,10 +186,12 @@ at_once() {
 
 upgrade_at_once() {
     at_once "$install_command" "${machines[@]}"
+    check_restarts_apart
 }
 
 remount_at_once() {
     at_once 'keelfs remount' "${cluster_nodes[@]}"
+    check_restarts_apart
 }
 
 reboot_at_once() {
@@ -453,6 +455,18 @@ check_majority() {
         violation "the majority was lost: $(head -n 1 minorities)"
         mv minorities "minorities-$SECONDS"
     fi
+}
+
+# A restart is too short for `watch_majority` to be sure to see it. But systemd has the times at which each node has begun to stop, and
+# was ready again. The machines share one clock.
+check_restarts_apart() {
+    local machine property
+    for machine in "${cluster_nodes[@]}"; do
+        for property in ActiveExitTimestampMonotonic ActiveEnterTimestampMonotonic; do
+            on "$machine" systemctl show --value --property $property keelfs
+        done | xargs
+    done | sort --numeric-sort >restarts
+    awk '$1 < ready { exit 1 } { ready = $2 }' restarts || violation "two nodes have restarted at the same time: $(xargs <restarts)"
 }
 
 # A machine that is killed beside a reboot may cost the majority. No turn can prevent that.
