@@ -166,6 +166,24 @@ have_cargo() {
     find_rust || die "rustup has finished, but $(rust_problem); keelfs needs Rust $rust_version_min or later"
 }
 
+# have_crate PROGRAM VERSION [OPTION…]: puts this version of a tool first in PATH. Builds the crate of that name in the target
+# directory if necessary, with these options of `cargo install`.
+have_crate() {
+    local program=$1 version=$2 tools=$target/tools
+    local install=(cargo install --locked --debug --root "$tools" "$program@$version" "${@:3}")
+    have_cargo
+    export PATH="$tools/bin:$PATH"
+    if [[ $("$program" --version 2>/dev/null) == "$program "?(v)"$version" ]]; then
+        return
+    fi
+    [ "$may_install" = yes ] || die "$program $version is missing; get it with: ${install[*]}"
+    need cc build-essential
+    install_needed
+    say "building $program $version (a minute or two)"
+    CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR=$tools/build "${install[@]}" --quiet
+    rm -rf "$tools/build"
+}
+
 # have_platform TARGET: finds Rust's standard library for this target, or installs it with rustup.
 have_platform() {
     has_platform "$1" && return
