@@ -12,10 +12,7 @@
 //!   holder must send its queue, and return the inodes.
 //! * A delegation marks each borrowed inode (`Share::Held`), and each directory above one (`Share::Above`). By these
 //!   marks, its *shares*, a command that renames such a directory finds the delegation to recall.
-//! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The delegation
-//!   is recalled after the first entry whose changes use some of the reserve. The reserve must cover that entry, and
-//!   also what the holder has queued by the time it learns of the recall. Each of the two is at most a full queue, so
-//!   the reserve is twice that size.
+//! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use.
 //!
 //! Decision: the root is never granted. All paths lead through it, so a dead holder would stop every client.
 
@@ -44,6 +41,10 @@ const QUOTAS_MAX: usize = 64;
 /// How many inode numbers a session gets at once, for the inodes that it creates in its shadow.
 const INODE_NUMBERS_AT_ONCE: u64 = 4096;
 /// What one delegation reserves in one quota.
+///
+/// The delegation is recalled after the entry whose changes fill the quota up to the reserves. That entry may already
+/// use some of the reserve, and so may the changes that the holder has queued by the time it learns of the recall. Each
+/// of the two is at most a full queue.
 const RESERVE: Total = Total { files: 2 * QUEUE_CHANGES_MAX as u64, bytes: 2 * QUEUE_BYTES_MAX as u64 };
 
 /// What a delegation must get to borrow one more inode.
@@ -85,8 +86,7 @@ impl State {
         }
     }
 
-    /// The directories that another client may be waiting to list: those whose listings need an inode for which a
-    /// delegation is recalled.
+    /// The directories that another client may be waiting to list.
     ///
     /// A listing must wait until neither the directory nor any of its entries is borrowed. If these inodes were lent
     /// again while it waits for the last holder, busy holders could starve the listing.
@@ -95,6 +95,7 @@ impl State {
         if self.format < COURTESY_FORMAT {
             return directories;
         }
+        // A recall names the inode that another client needs, possibly for a listing.
         for (_, delegation) in self.delegations.active.iter() {
             if let Some(Cause::Inode(ino)) = delegation.recalled {
                 directories.extend(self.listings_with(ino));
@@ -216,7 +217,8 @@ impl State {
         let names = self.derived.all_links(ino).count() as u64;
         let at_and_above = || above.keys().copied().chain([ino]);
 
-        // With a scoped certificate, all names of the inode must be below the certificate's directory.
+        // A *scoped* certificate restricts a client to one directory, `within`. All names of the inode must be below
+        // that directory.
         let is_in_scope = delegation.within.is_none_or(|root| above.get(&root) == Some(&names));
         // Quotas count a write at each name of its file, so writes to a file with several names could exceed the
         // reserve.

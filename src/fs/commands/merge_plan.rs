@@ -21,8 +21,7 @@ use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// From this format on, files are compared by their *fingerprints*: hashes of their extents that defragmentation does
-/// not change. Earlier formats compare the extents themselves (`have_same_extents`). That comparison can fail for a
-/// live file that is itself the copy of an earlier restore, and was defragmented since: the file is then replaced.
+/// not change. Earlier formats compare the extents themselves (`have_same_extents`).
 const FINGERPRINTS_FORMAT: u32 = 13;
 /// The most work of one merge, in the units below. All other changes of the cluster wait while a merge is applied.
 const WORK_MAX: usize = 16_000_000;
@@ -165,7 +164,7 @@ impl State {
 
     /// Decide for each pair of files whether the live file stays, or the two change places at all their common names.
     fn plan_files(&self, plan: &mut MergePlan, files: BTreeMap<Pair, Vec<PairedName>>) -> Result<(), Refusal> {
-        let hidden = Branch::new(&self.derived, plan.top.restored);
+        let restored_tree = Branch::new(&self.derived, plan.top.restored);
         // The result must have exactly the hard links of the restored tree. Suppose that `a` and `b` are names of one
         // live file, but are two restored files. The live file is then in two pairs, and if it stayed in both, `a` and
         // `b` would remain linked. The reverse case would leave two files where there must be one. So each file may be
@@ -173,7 +172,7 @@ impl State {
         let mut in_staying_pair = BTreeSet::new();
         for (pair, names) in files {
             let is_taken = in_staying_pair.contains(&pair.live) || in_staying_pair.contains(&pair.restored);
-            let file_plan = if is_taken { FilePlan::Swap } else { self.plan_file(plan, pair, &names, &hidden)? };
+            let file_plan = if is_taken { FilePlan::Swap } else { self.plan_file(plan, pair, &names, &restored_tree)? };
             match file_plan {
                 FilePlan::Stay { extra_names } => {
                     in_staying_pair.extend([pair.live, pair.restored]);
@@ -189,14 +188,13 @@ impl State {
         Ok(())
     }
 
-    /// Decide about one pair of files, and count the work in `plan`. `common` are the names that both files have, and
-    /// `hidden` tells which directories are in the restored tree.
+    /// Decide about one pair of files, and count the work in `plan`. `common` are the names that both files have.
     fn plan_file(
         &self,
         plan: &mut MergePlan,
         file: Pair,
         common: &[PairedName],
-        hidden: &Branch,
+        restored_tree: &Branch,
     ) -> Result<FilePlan, Refusal> {
         let may_stay = !self.guards_a_command(file.live) && self.are_equal_files(plan, file)?;
         if !may_stay {
@@ -209,11 +207,12 @@ impl State {
         }
         plan.spend(name_count.saturating_mul(CHANGE_WORK))?;
 
+        // The copy has further hard links. The live file can stay only if it can take all of them over.
         let common_links: BTreeSet<_> =
             common.iter().map(|(directory, name)| (directory.restored, name.clone())).collect();
         let extra_names: Vec<_> = self.links_of(file.restored).filter(|link| !common_links.contains(link)).collect();
         let has_room = extra_names.len() <= LINKS_MAX.saturating_sub(self.inode(file.live)?.nlink) as usize;
-        let can_take_over = has_room && extra_names.iter().all(|(parent, _)| hidden.contains(*parent));
+        let can_take_over = has_room && extra_names.iter().all(|(parent, _)| restored_tree.contains(*parent));
         Ok(if can_take_over { FilePlan::Stay { extra_names } } else { FilePlan::Swap })
     }
 
@@ -261,16 +260,18 @@ impl State {
     /// The copy has the extents of the snapshot from which it was made. If the live file was defragmented since, it has
     /// other extents for the same data. So the copy is compared with the live file as it was before that, if some
     /// snapshot still has the file in that form.
+    ///
+    /// This can fail for a defragmented live file that is itself the copy of an earlier restore. The file is then
+    /// replaced, although its data is the same.
     fn have_same_extents(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         // The trees in which the live file has its current content: the live tree, and then snapshots, newest first.
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
-        let mut unchanged = self.trees().take_while(|tree| version(tree) == version(self));
+        let mut trees_with_content = self.trees().take_while(|tree| version(tree) == version(self));
 
-        // A file has a *correction*, a number that changes each time that the file is defragmented. The copy has taken
-        // over the correction of its source. So the tree in which the live file has that same correction has the live
-        // file with the extents that were copied.
+        // A file's *correction* is a number that changes at each defragmentation, and that a copy takes over. So the
+        // correction of the copy identifies the tree with the extents that were copied.
         let correction = self.corrections.get(&file.restored);
-        let source = unchanged.find(|tree| tree.corrections.get(&file.live) == correction);
+        let source = trees_with_content.find(|tree| tree.corrections.get(&file.live) == correction);
         // If no tree has the file in that form, the copy is compared with the live file as it is now.
         are_equal(plan, source.unwrap_or(self).extents_of(file.live), self.extents_of(file.restored))
     }

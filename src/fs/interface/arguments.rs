@@ -49,10 +49,10 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
-    /// As `At`, for the deadline of a temporary file. Such a file has its deadline from a folder for temporary files,
-    /// and loses it when it is moved out of the folder. A restore sets the saved deadline with this variant, so that
-    /// the restored file behaves alike. Unless all names of the inode are below one such folder, the effect is that of
-    /// `Clear`. Since format 15.
+    /// As `At`, but the deadline ends when the inode is moved out of its folder for temporary files. A restore uses
+    /// this to give a temporary file its saved deadline. Since format 15.
+    ///
+    /// All names of the inode must be below one such folder. Otherwise the effect is that of `Clear`.
     InsideAt {
         unix_seconds: i64,
     },

@@ -12,16 +12,15 @@ pub struct Delivery {
     /// command must fail. It must not get the stored reply of the first execution, which would claim that the effect
     /// still holds.
     pub ends_with_session: bool,
-    /// The command is a compare-and-swap or a transaction, which a program on a mount requests by setting an extended
-    /// attribute. That has two consequences:
+    /// The command is a compare-and-swap or a transaction. That has two consequences:
     ///
-    /// * If an earlier attempt may have been executed, the client reports an unknown result instead of the refusal
-    ///   `NoSuchInode`. For example, a swap is executed, and its reply is lost. The file is then moved out of the scope
-    ///   of the client's certificate, so the node refuses the retry. If the program got that refusal, it would repeat
-    ///   its update, and so make the update twice.
-    /// * The kernel itself raises the inotify events for changes through its own mount. But here it sees only a
-    ///   `setxattr`, and does not know which files have changed. So the mount must be told about the events of this
-    ///   command, as about those of other clients.
+    /// * A program repeats its update after a refusal, so a refusal must mean that the update was not made.
+    ///   `NoSuchInode` does not prove that for a retry: the first attempt may have succeeded, and the file may since
+    ///   have left the directory to which the client's certificate is scoped. So if an earlier attempt may have been
+    ///   executed, the client reports an unknown result instead of that refusal.
+    /// * The command's own mount must be told about its events. The kernel normally raises the inotify events for the
+    ///   changes through that mount. But a program requests this command by setting an extended attribute, so the
+    ///   kernel does not know which files have changed.
     pub is_swap: bool,
 }
 

@@ -1,16 +1,8 @@
 //! Executing a rename that has passed its checks: the changes of names and versions, and the events for watchers.
 //!
-//! The version at a name must never fall. Otherwise a reader that saw version 40 of `/f` could later see version 30,
-//! and take the newer content for the older one. So an inode that replaces another gets the index of the rename as its
-//! version.
-//!
-//! No two files may have the same version, so that the expected version of a compare-and-swap identifies one content,
-//! wherever the file was moved. So two inodes that are exchanged cannot both get the index of the rename. Only the
-//! inode with the lower version gets it. For example, `/a` has version 30, `/b` has version 40, and entry 50 exchanges
-//! them. The version at `/a` rises to 40 by itself. The version at `/b` would fall to 30, and becomes 50 instead.
-//!
-//! A program can give a file a *precondition*, `replace-if`: the version that the file's next rename must find at the
-//! new name. The caller has checked the precondition of the moved inode, and this file clears it.
+//! An inode's *version* is the index of the log entry that last changed its content. The version at a name must never
+//! fall. Otherwise a reader that saw version 40 of `/f` could later see version 30, and take the newer content for the
+//! older one. So an inode that replaces another gets the index of the rename as its version.
 
 use super::request::Move;
 use crate::commands::names::RequestedMode;
@@ -40,9 +32,8 @@ impl State {
         let Move { from, to, moved, replaced } = rename;
         // For the event that watchers get: the replaced inode, if it loses its last name.
         let deleted = replaced.filter(|ino| self.has_one_name(*ino));
-        // An editor saves a file by replacing it with a new one. In a folder for temporary files, the new file has got
-        // a deadline from the folder, which is what `expires_inside` tests. If the old file had no such deadline,
-        // saving must not make the file temporary.
+        // An editor saves a file by replacing it with a new one. That must not make a permanent file temporary. But in
+        // a folder for temporary files, each new file gets a deadline. `expires_inside` tests for such a deadline.
         let replaces_permanent = replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside()));
         if replaces_permanent {
             self.end_folder_deadline(moved);
@@ -82,14 +73,19 @@ impl State {
     }
 
     /// Exchange the moved inode with `other`, the inode at the new name.
+    ///
+    /// Only the inode with the lower version gets a new one. For example, `/a` has version 30, `/b` has version 40, and
+    /// entry 50 exchanges them. The version at `/a` rises to 40 by itself. The version at `/b` would fall to 30, and
+    /// becomes 50 instead.
+    ///
+    /// The inodes cannot both get 50. No two files may have the same version, so that the expected version of a
+    /// compare-and-swap identifies one content, wherever the file was moved.
     pub(super) fn exchange(&mut self, entry: &Entry, Move { from, to, moved, .. }: Move, other: Ino) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
         self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
         self.end_deadlines_if_moved_out(entry, other, to.parent, from.parent);
 
-        // The inode with the lower version gets a new one, so that the version falls at neither name. In a tie, `moved`
-        // gets the new version.
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
         self.update_metadata(entry, moved, |inode| {
@@ -123,8 +119,10 @@ fn mark_if_directory(inode: &mut Inode, entry: &Entry) {
     }
 }
 
-/// A precondition applies to one rename only. A directory never has one: it uses that field to record its moves.
+/// A program can give a file a *precondition*, `replace-if`: the version that the file's next rename must find at the
+/// new name. This rename has checked the precondition, which therefore ends.
 fn clear_precondition(inode: &mut Inode, entry: &Entry) {
+    // A directory has no precondition. It records its last move in the same field, which must not be cleared.
     if !records_moves(inode, entry) {
         inode.rare.update(|rare| rare.replace_if = None);
     }

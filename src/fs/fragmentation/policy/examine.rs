@@ -45,7 +45,7 @@ pub struct RewritePolicy<'a> {
 /// The rewrites for a window that is worth them.
 pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
-    /// The [gain](Tally::gain) for each hundred bytes that the rewrites copy.
+    /// The [gain](Tally::gain), which is the saved space plus the worth of the joins, in percent of the copied bytes.
     pub gain_percent: i64,
     /// The file is not idle.
     pub is_busy: bool,
@@ -85,6 +85,7 @@ impl RewritePolicy<'_> {
         let needs_idle_file = choice_now.is_none();
         let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, FileActivity::Idle))?;
 
+        // `staying` counts the groups at the start of the list that stay in place. `rewritten` is the sum of the rest.
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
         // Extents are never empty, so the divisor is not 0.
@@ -107,9 +108,10 @@ impl RewritePolicy<'_> {
         })
     }
 
-    /// Group the extents by their bodies, and leave out the bodies that must stay. A rewrite takes groups from the end
-    /// of the list, so the groups that should rather stay come first: those whose rewrite would cost space, and then
-    /// those with the most bytes.
+    /// Group the extents by their bodies, and leave out the bodies that must stay.
+    ///
+    /// A rewrite takes a *tail* of the list: the groups from some position to the end. So the worst candidates come
+    /// first: the groups whose rewrite would cost space, and then those with the most bytes.
     fn groups(&self, extents: &[CopiedExtent]) -> Vec<(LogIndex, Tally)> {
         let mut by_body = BTreeMap::<LogIndex, Tally>::new();
         for extent in extents {
