@@ -1,8 +1,8 @@
 //! Who has opened each open file, and who may have written to it through a memory mapping.
 //!
-//! A process that has lost a lock must change nothing. So the mount *fences* the process's *handles* (FUSE's numbers
-//! for open files): changes through them fail. It also fences the pages that the process has mapped: it refuses them
-//! when the kernel writes them back.
+//! A lock is *lost* when the mount's session ends. The *holder* of the lock, the processes that have taken it, must
+//! then change nothing. So the mount *fences* the holder's *handles* (FUSE's numbers for open files): changes through
+//! them fail. It also fences the pages that the holder has mapped: it refuses them when the kernel writes them back.
 //!
 //! But the kernel reports no `mmap`, and a write-back names no process, so the mount must infer who has mapped a file.
 //! To write to a mapping, a process needs a handle for both reading and writing, and the kernel must first have read
@@ -172,11 +172,10 @@ impl OpenFiles {
     }
 
     /// Whether changes through this handle must fail. `lost` has the holders of lost locks that are not released yet.
-    /// [`OpenFiles::fence_handles`] marks their handles only at the release, so until then the handle is compared with
-    /// each of them.
     pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
+        // `fence_handles` sets the flag only when the lost lock is released. Until then, its holder is in `lost`.
         file.is_fenced || lost.iter().any(|holder| file.belongs_to(holder))
     }
 

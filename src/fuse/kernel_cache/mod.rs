@@ -12,10 +12,8 @@
 //! *grant*. Before a change completes, the mount looks for the grants that the change affects:
 //!
 //! * It revokes a grant for attributes with a notification.
-//! * It marks a name as *in doubt*, because no notification drops a name safely. The kernel is then kept from using the
-//!   name. Before each use, the kernel checks the permission to search the directory, for which it needs the
-//!   directory's attributes. The mount makes the kernel ask for those attributes, and replies only when the cluster has
-//!   confirmed the name, or the name has expired.
+//! * It marks a name as *in doubt*, because no notification drops a name safely. The kernel cannot use such a name
+//!   until the cluster has confirmed it (see `grant_attributes`).
 
 mod attributes;
 pub mod directory_nodes;
@@ -77,10 +75,11 @@ impl KernelCache {
         let directory_nodes = Arc::new(DirectoryNodes::default());
         let notifier =
             Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
-        // Names are cached only under a lease, which needs `Linearizable`, and not with the option `notify`. With that
-        // option, a helper process repeats the changes of other mounts, to raise inotify events. Its lookups get the
-        // names as they were before each change. If the kernel cached those outdated names, other programs would see
-        // them too.
+        // Names are cached only under a lease, which needs `Linearizable`.
+        //
+        // The option `notify` rules them out too. Its helper process repeats the changes of other mounts, to raise
+        // inotify events, and so looks up names as they were before each change. If the kernel cached those outdated
+        // names, other programs would see them.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
@@ -123,8 +122,9 @@ impl KernelCache {
 
     /// Record that the kernel may cache the attributes of this inode, and return for how long.
     ///
-    /// The time is zero for a directory that has a name in doubt, so that the kernel cannot use the name without first
-    /// asking the mount for the directory's attributes.
+    /// The time is zero for a directory that has a name in doubt, which keeps the kernel from using that name. Before
+    /// each use of a name, the kernel checks the permission to search the directory, and so must ask for the
+    /// directory's attributes. The mount replies only when the cluster has confirmed the name, or the name has expired.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
         if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }

@@ -6,13 +6,9 @@
 //! pages. The pages are *fenced*, which means that their write-back fails, in two cases:
 //!
 //! * A mapper relies on a lock that was lost with the mount's session.
-//! * A mapper runs under `keelfs lock`, which has lost its lock. `keelfs lock` has a session of its own, which may end
-//!   while the mount's session lives on. Its child, the *guard*, then kills the mapper. That stops the mapper's system
-//!   calls, but the kernel would still write back its pages.
-//!
-//! The second case does not apply to a file that this mount has [*claimed*](crate::locks::claims): locked against all
-//! other mounts. That is the mapped index file that the programs of a database such as SQLite share. Its pages cannot
-//! harm another mount, and the other programs of this mount need them.
+//! * A mapper runs under `keelfs lock`, which has lost its lock. That command has a session of its own, which may end
+//!   while the mount's session lives on. Its helper process, the *guard*, then kills the mapper, but the kernel would
+//!   still write back the mapper's pages.
 
 use super::failure::FENCED;
 use super::inspection::Unfinished;
@@ -82,14 +78,17 @@ impl Call {
         let session = self.proxy().session(deadline).await?;
         self.check_pages_not_fenced(ino, session).await?;
 
+        // A guard's lost lock does not fence a file that this mount has *claimed*: locked against all other mounts.
+        // Such a file is the shared index of a database such as SQLite. Its pages cannot harm another mount, and the
+        // other programs of this mount need them.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
-        let has_lost_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
+        let is_fenced_by_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
 
-        // The proxy calls `has_lost_guard` before it sends the pages, and stops sending them once that is true.
+        // The proxy calls `is_fenced_by_guard` before it sends the pages, and stops sending them once that is true.
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
-        match Caller::until(has_lost_guard.clone(), submitted).await {
-            Err(_) if has_lost_guard() => Err(FENCED.into()),
+        match Caller::until(is_fenced_by_guard.clone(), submitted).await {
+            Err(_) if is_fenced_by_guard() => Err(FENCED.into()),
             Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::SessionEnded),
             outcome => Ok(outcome?),
         }
