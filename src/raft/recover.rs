@@ -5,13 +5,9 @@
 //! ([`lead_alone`]). A majority of the old members has never accepted that entry. That does no harm, because the new
 //! cluster has an id of its own, so that no process of the old cluster can take part.
 //!
-//! The new cluster may have to skip some log indexes, because the node may store a *body*, the file data of an entry,
-//! beyond the end of its log. That happens if the node stopped while installing a peer's Raft snapshot: an install
-//! first *imports* the bodies to which the Raft snapshot refers, each under the index of its entry.
-//!
-//! For example, the log ends with entry 100, and the node has imported the body of entry 120. If the new cluster wrote
-//! an entry 120 of its own, two different bodies would have that index. So the new cluster begins with a Raft snapshot
-//! at entry 121.
+//! A *body* is the file data of an entry. A node that installs a peer's Raft snapshot first *imports* the bodies to
+//! which that Raft snapshot refers, each under the index of its entry. If the node has stopped during an install, these
+//! bodies could clash with the entries of the new cluster. [`lead_alone`] prevents that.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -146,12 +142,14 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
 
     prefer_own_bodies(log, last).await?;
 
-    // If there are imported bodies beyond the end of the log, the new cluster begins after the last of them.
+    // The new cluster must skip the indexes of bodies that were imported beyond the end of the log. For example, the
+    // log ends with entry 100, and the body of entry 120 is imported. A new entry 120 would give that index a second
+    // body. So the new cluster begins with a Raft snapshot at entry 121.
     let mut imported_beyond_log = log.stored_bodies(last.index + 1, usize::MAX);
     if let Some(last_imported) = imported_beyond_log.pop() {
-        // First mark all entries as committed, or their bodies would be lost. `begin_with_snapshot` purges the log up
-        // to an entry that the log lacks. The log takes such a purge for the install of a peer's Raft snapshot, and
-        // discards its uncommitted entries with their bodies. Saving the vote also makes the mark durable.
+        // `begin_with_snapshot` purges up to an entry that the log lacks. To the log, that looks like an install, so it
+        // would discard its uncommitted entries with their bodies. So first mark all entries as committed. Saving the
+        // vote also makes the mark durable.
         log.save_committed(Some(last));
         durable(|done| log.save_vote(vote, done)).await?;
         return begin_with_snapshot(log, EntryId { term, node: own, index: last_imported + 1 }, members).await;

@@ -13,7 +13,7 @@
 //! which means that the disk is full or nearly full, each step is due sooner.
 //!
 //! openraft's own policies for snapshots and purges are off, so this task triggers both. A node also takes a snapshot
-//! when a witness needs one (`replica/witnesses/coverage.rs`).
+//! for the sake of a *witness*, a node that votes but does not keep bodies (`replica/witnesses/coverage.rs`).
 
 mod disks;
 mod purge;
@@ -67,18 +67,19 @@ impl Housekeeping {
         self.parts.views.end_idle();
 
         let metrics = self.parts.metrics.now();
-        let snapshot = metrics.snapshot.map_or(0, |id| id.index);
+        let snapshot_index = metrics.snapshot.map_or(0, |id| id.index);
         let purged = metrics.purged.map_or(0, |id| id.index);
-        // A leader's snapshot is *stale* if its membership lacks the leader's current address. A node that receives
-        // such a snapshot could not ask the leader for the bodies.
-        let needs_snapshot = self.snapshot_is_due(snapshot, last) || self.leads_with_stale_snapshot(snapshot, last);
+        // A node that receives a snapshot asks the members that the snapshot names for the bodies. So the snapshot of a
+        // leader is *stale*, and must be replaced, if it lacks the leader's current address.
+        let needs_snapshot =
+            self.snapshot_is_due(snapshot_index, last) || self.leads_with_stale_snapshot(snapshot_index, last);
         if needs_snapshot {
             last.snapshot_at = Instant::now();
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;
         }
 
-        let upto = self.purge_point(snapshot, last.is_space_short);
+        let upto = self.purge_point(snapshot_index, last.is_space_short);
         if upto > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
         }
