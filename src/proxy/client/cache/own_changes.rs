@@ -1,9 +1,11 @@
 //! How the commands of this client outdate its cache.
 //!
 //! The client caches answers while it has a *lease*, during which its node sends an invalidation for each change by
-//! others. The node sends none for the client's *own changes*, the commands that the client has sent itself. So what
-//! such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
-//! reply is never cached. An own write outdates only the written range of the file's contents.
+//! others. The node sends none for the client's *own changes*, the commands that the client has sent itself.
+//!
+//! So the client works out what such a command *touches*: the inodes and names that it changes, or for a write, the
+//! file's attributes and the written range. All answers about these count as outdated from before the command is sent
+//! until after its reply ([`OwnChange`]). The reply itself is never cached.
 //!
 //! The *front end*, such as a mount, passes answers on to the kernel, which caches them too. So each own change is
 //! also reported to the front end, through its callback `Cache::on_drop`, which drops the answers there.
@@ -39,10 +41,10 @@ impl Cache {
     pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
-        let following = (request.session, Sequence(request.sequence.0 + 1));
+        let after_command = (request.session, Sequence(request.sequence.0 + 1));
         // Advance `Cache::next_sequence` past this command. Concurrent commands can get here in any order, so keep
         // the greater pair. That is the newer one, also across sessions, because a later session has a higher id.
-        lease.next_sequence = lease.next_sequence.max(Some(following));
+        lease.next_sequence = lease.next_sequence.max(Some(after_command));
         self.report_own_change(&lease, &touches);
         lease.changes.begin(&touches);
         // A deliberate bug that the tests must find: answers may be cached again while the command is in flight.
@@ -73,6 +75,7 @@ impl Cache {
 
     /// Tell the front end to drop everything, which includes all answers of the shadow.
     pub(crate) fn invalidate_all_shadow_answers(&self) {
+        // A `CacheGuard` holds this lock for reading while the front end passes an answer on to the kernel.
         let _excludes_cache_guards = self.lease.write();
         (self.on_drop)(EVERYTHING);
     }
@@ -103,10 +106,9 @@ impl OwnChange<'_> {
     /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
     pub(crate) fn complete(mut self) {
         if !self.touches.is_empty() {
-            // Tell the front end again, although `begin_change` has told it already. The cache has given no answers
-            // about these objects since. But the shadow may have answered, and its answer lacks the effect of this
-            // command, which was sent directly to the cluster. Such an answer may still be on its way to the kernel,
-            // under a `CacheGuard`. Locking the lease for writing waits for all these guards.
+            // Tell the front end a second time, because the shadow may have answered since `begin_change`. This command
+            // has bypassed the shadow, so that answer lacks its effect. The write lock waits for each `CacheGuard`, and
+            // so for the answers that are still on their way to the kernel.
             self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
         self.outcome = Outcome::Known;
