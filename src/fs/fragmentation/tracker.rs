@@ -7,14 +7,14 @@
 //! The tracker compares the state with the one that it saw last, and examines only the windows whose extents have
 //! changed. So its work grows with the changes.
 //!
-//! But a change can also fragment a window that has not changed. For example, two files use different parts of one
-//! body, and one file is deleted. The bytes of that file are now *stranded*: dead, in a body that the other file keeps.
-//! An index of the users of each body would find the other file, but would take memory on all nodes. Instead, the
-//! tracker visits all extents again once enough bytes are stranded to be worth that work.
+//! But an unchanged window can become worth a rewrite too. So the tracker visits all extents at its first update, and
+//! again in three cases:
 //!
-//! The tracker also visits all extents at its first update, and when the policy may decide differently about unchanged
-//! windows. The policy puts off some rewrites of bodies that snapshots use, and some while memory or disk space is
-//! short. So all extents are visited after snapshots were deleted, and when the [`SpareCapacity`] has changed.
+//! * Many bytes are *stranded*: dead, in a body that is still in use. For example, two files use different parts of one
+//!   body, and one file is deleted. That may fragment a window of the other file. An index of the users of each body
+//!   would find that file without a visit of all extents, but would take memory on all nodes.
+//! * Snapshots were deleted. The policy puts off some rewrites of bodies that snapshots use.
+//! * The [`SpareCapacity`] has changed. The policy puts off some rewrites while memory or disk space is short.
 
 use super::policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 use crate::Ino;
@@ -34,9 +34,11 @@ pub struct FragmentationTracker {
     stranded: u64,
     /// The windows that are worth a rewrite now, each with its *gain* ([`FragmentedWindow::gain_percent`]).
     due: BTreeMap<Window, i64>,
-    /// The fragmented windows that must wait, by file. Some are worth a rewrite only once their file is idle, which
-    /// means that it has not been written for a while. Others belong to the copies of a running restore, which will
-    /// compare the extents of its copies with those of the live files.
+    /// The fragmented windows that must wait, by file. There are two reasons to wait:
+    ///
+    /// * The rewrite pays only once the file is *idle*: not written for a while.
+    /// * A running restore has built the file. The restore may compare the file's extents with those of the live file,
+    ///   and a rewrite would make equal files look different.
     waiting: BTreeMap<Ino, BTreeSet<Window>>,
 }
 
@@ -114,11 +116,12 @@ fn stranded_bytes(old: &State, new: &State) -> u64 {
 
 /// Whether a deletion of snapshots may have made further rewrites worthwhile.
 ///
-/// That is the case if a manual snapshot (one that no schedule has taken) is gone, or if the number of snapshots has
-/// fallen. A rewrite cannot free a body that a snapshot uses. If a manual snapshot uses the body, the policy expects no
-/// gain from it at all, so each deletion of such a snapshot counts. Of scheduled snapshots, the policy only asks
-/// whether any of them uses the body. The answer stays yes when a schedule replaces its oldest snapshot, because the
-/// new snapshot uses all bodies of the live tree.
+/// A rewrite cannot free a body that a snapshot uses. The policy treats the two kinds of snapshots differently:
+///
+/// * A manual snapshot may keep its bodies forever, so the policy expects to free none of them. Each deletion counts.
+/// * For scheduled snapshots, the policy only asks whether any of them uses a body. A schedule that replaces its oldest
+///   snapshot does not turn that answer to no, because the new snapshot uses all bodies of the live tree. So a deletion
+///   counts only if the number of snapshots has fallen.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

@@ -1,11 +1,12 @@
 //! The locks of all inodes, with their indexes, their hash, and the counter of fencing tokens.
 //!
-//! Replicas compare a hash of their states, which includes the locks, to detect that they differ. A fencing token, or
-//! `generation`, is a number that rises with each exclusive grant, so that other services can refuse a former holder.
-//! All inodes share one counter, so that tokens also rise when a lock file is replaced by another inode.
-//!
 //! Every change goes through [`Locks::change`]. For example, an unlock only removes a range from the locks of one
 //! inode. `change` then grants the waiting requests that are no longer blocked, and updates the indexes and the hash.
+//! Replicas compare their hashes to detect that their states differ.
+//!
+//! A fencing token, or `generation`, is a number that rises with each exclusive grant, so that other services can
+//! refuse a former holder. All inodes share one counter, so that tokens also rise when a lock file is replaced by
+//! another inode.
 
 use super::inode::{Claimant, InodeLocks};
 use crate::state::hash::hash_of;
@@ -14,9 +15,11 @@ use imbl::{OrdMap, OrdSet};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From this format of the state on, fencing tokens follow the log index. In earlier formats, each inode counts its
-/// own exclusive grants, and the count is the token. Tokens still rise across the upgrade: each counted grant was
-/// requested by an entry of its own, so no count exceeds the log index.
+/// The first format of the state in which all inodes share one counter of fencing tokens. That counter never falls
+/// behind the log index.
+///
+/// In earlier formats, a token is the number of exclusive grants on its inode. Each of these grants needed a log entry,
+/// so no such token exceeds the log index, and tokens still rise across the upgrade.
 pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
