@@ -54,9 +54,11 @@ impl ScopedClient<'_> {
         })
     }
 
-    /// Pass on the queued entries of a mount with write-behind. They are not checked here. The node only adds the
-    /// client's directory to each *grant*, the entry that asks for a delegation. The state machine then delegates only
-    /// what lies within that directory, and lets the queued changes use nothing else.
+    /// Pass on the queued entries of a mount with write-behind. Such a mount queues changes to the inodes that are
+    /// reserved for it by a *delegation*, and asks for the delegation with a *grant* entry.
+    ///
+    /// The state machine checks these entries, so the node only adds the client's directory to each grant. The state
+    /// machine then delegates only what lies within that directory, and lets the queued changes use nothing else.
     pub(super) async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::DelegationStatus>> {
         let server = &self.scoped.server;
         let until = deadline(flush.wait_ms);
@@ -94,14 +96,14 @@ impl ScopedClient<'_> {
 
     /// Check that a command stays within the client's directory, and translate it for the whole tree.
     async fn restrict_command(&self, command: &Command, until: Instant) -> Tried<Command> {
-        // `admit` checks and translates the command. That may take long, and so runs in `compute`. `into_parts` gives
-        // the pair that `with_state` expects: the result, and the inodes and names on which the result depends.
+        // The check runs like a query: `with_state` first ends the delegations that `blockers` names, and then calls
+        // `check_and_translate` with a fresh state. `admit` may take long, and so runs in `compute`.
         let may_use_orphan = |ino, version| self.has_used(ino, version);
         let check_and_translate =
             |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
+
         // If the client's directory is missing, its creation may still be in the queue of a mount with write-behind.
-        // `blockers` then names the delegations that must end first. The renewal of a session works even without the
-        // directory, and so need not wait.
+        // The renewal of a session works even without the directory, and so need not wait for that mount.
         let needs_root = !matches!(command, Command::KeepAlive { .. });
         let blockers = |state: &State| {
             let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
