@@ -6,12 +6,12 @@
 //! writes to a file. The node responds with the file's inode, and the client drops its answers about that file. The
 //! client's next request confirms that, and only then can the write complete.
 //!
-//! The client asks the node to send no invalidations for the client's *own commands*, because the cache itself drops
-//! what such a command touches, until the reply arrives. If a reply never arrives, the command may still be executed at
-//! any time, and nothing would tell the cache. In that case the client ends the lease.
+//! The lease ends when the node does not renew it, and when the client moves to another node or is idle. The cached
+//! answers are not used again after the lease has ended.
 //!
-//! The lease also ends when the node does not renew it, and when the client moves to another node or is idle. The
-//! cached answers are not used again after the lease has ended.
+//! The client's *own commands* need no invalidations: the cache itself drops what such a command touches, until the
+//! reply arrives. But a command that gets no reply may still be executed at any time, and nothing would tell the cache.
+//! So a missing reply ends the lease too.
 
 use super::Client;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
@@ -55,6 +55,7 @@ impl LeaseEnd {
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
 /// is in this process, and so has no address at which to ask for a lease.
 pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
+    // A client that often needs a lease soon after giving one back keeps its later leases through short pauses.
     let mut returns = Returns::default();
     loop {
         lease_wanted.notified().await;
@@ -96,6 +97,7 @@ async fn renew_while_needed(
             Err(TryError::Unsupported) => return LeaseEnd::Unsupported,
             Ok(_) | Err(_) => return LeaseEnd::NotRenewed,
         };
+        // A lease delays the changes of other clients. `idleness` adds up that cost since the cache was last used.
         idleness.record_renewal(&renewal.invalidation, cost, sent.elapsed());
         if cache.apply_renewal(node, &renewal, sent, kind) == LeaseStatus::Abandoned {
             return LeaseEnd::Abandoned;

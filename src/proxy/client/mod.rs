@@ -19,9 +19,10 @@
 //! * A command is executed at most once, because all its tries have the same session and sequence number.
 //! * A failed call says what is known. If any try of a command may have been executed, the failure is
 //!   [`Failure::Unknown`]. After [`Failure::NoMajority`], the command will never be executed.
-//! * A command is not executed long after its program has died. Each try carries the newest *cluster time*, the
-//!   leader's clock, that the client has heard of. The leader refuses the try as *late* if that time is too old. The
-//!   client then tries again with a newer time, but only while the [program that waits](caller) is alive.
+//! * A command is not executed long after its program has died. The client sends a try only while the
+//!   [program that waits](caller) is alive, and the leader refuses an old try as *late*. To show its age, each try
+//!   carries the newest *cluster time* (the leader's clock) that the client has heard of. The refusal brings a newer
+//!   time for the next try.
 //! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
 //!   [falls silent](liveness), or if a read finds that it [lags](lag).
 //!
@@ -169,8 +170,8 @@ impl Client {
                 biased;
                 tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_repeat_elsewhere => Err(TryError::Unknown),
-                // A call gives up at most one try for lag: that makes the call uncertain, which disables this branch.
-                // Otherwise wrong results of the test for lag could interrupt a long read forever.
+                // The test for lag can be wrong, and must not interrupt a long read forever. So a call gives up at most
+                // one try for lag: `Unknown` makes the call uncertain, which disables this branch.
                 () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
             };
             if is_large_command && self.may_be_late(&tried, heard_before_try) {
@@ -202,8 +203,12 @@ impl Client {
         Err(if progress.uncertain { Failure::Unknown } else { Failure::NoMajority })
     }
 
-    /// The node for the next try: the required one, the one that the last try has named, a substitute for a lagging
-    /// node of this process (the detour), or else the node in use.
+    /// The node for the next try. The first of these that exists is chosen:
+    ///
+    /// 1. the node that `send_to` requires;
+    /// 2. the node that the last try has named;
+    /// 3. for a read, the *detour*: a substitute for the node of this process, which lags;
+    /// 4. the node in use.
     fn choose_node(&self, send_to: SendTo, retry: Retry, progress: &mut CallProgress) -> Option<Route> {
         if let SendTo::Only(required) = send_to {
             return Some(required.clone());
@@ -332,6 +337,7 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
+        // A read names this client's session, so that the read does not end the client's own write-behind delegation.
         let request = self.as_holder(request);
         let (response, response_body) = match target {
             Route::Local(server) => server.answer_client(request, body.clone()).await,

@@ -4,14 +4,13 @@
 //!
 //! 1. the [cache](super::contents);
 //! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
-//! 3. the node's state as it is, even if stale. This serves only while a write of this client to the file is in flight,
-//!    and only for bytes that no change has touched since the client's last fetch from the file;
+//! 3. in the special case below, a read at the node that may be stale;
 //! 4. a linearizable read at the node of the lease.
 //!
-//! For example, a database reads page 1, writes page 7, and reads page 3 before the write has its reply. A linearizable
-//! read would wait at the node until the write is durable. But thanks to the lease, the client knows that only page 7
-//! has changed since the fetch of page 1. Every state of the node from that fetch on has the same page 3, and step 3
-//! gets the page at once.
+//! Step 3 spares a read the wait for this client's own write to other bytes of the file. For example, a database reads
+//! page 1, writes page 7, and reads page 3 before the write has its reply. A linearizable read would wait at the node
+//! until the write is durable. But thanks to the lease, the client knows that only page 7 has changed since the fetch
+//! of page 1. So every state of the node from that fetch on has the right page 3.
 //!
 //! Each read also returns a [`Head`]: the version and the size of the file.
 
@@ -76,6 +75,8 @@ impl Client {
         range: FileRange,
         deadline: Instant,
     ) -> Option<Result<(Head, Bytes), Refusal>> {
+        // `fill` records the node of the lease, and when the request began. The cache needs that time to tell which
+        // changes outdate the response.
         let fill = cache.begin_fill()?;
         let fetched = cache.range_to_fetch(range);
         let request = |wait_ms| LeasedRead { range: fetched, wait_ms };
@@ -86,6 +87,7 @@ impl Client {
             Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
+        // The bytes may be cached until a change touches one of their dependencies. `None`: they must not be cached.
         if let Some(dependencies) = dependencies {
             cache.store_bytes(fill, fetched, head, &bytes, &dependencies);
         }

@@ -46,9 +46,8 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
         }
         let Some(shared) = proxy.upgrade() else { return };
 
-        // If there is no session, the renewal below opens one. That is put off for a proxy that has never had a
-        // session, until it has inodes in use. From then on it needs a session, or else the cluster would free a
-        // deleted file without asking this proxy.
+        // If there is no session, the renewal below opens one. A proxy with inodes in use needs a session, or else the
+        // cluster would free a deleted file without asking this proxy. So the first session can wait for the first use.
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             SessionState::Closed => return,
@@ -94,10 +93,9 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
 impl ProxyParts {
     /// Whether the session must be renewed now.
     ///
-    /// Each renewal is a write to the disks of all nodes. So an idle mount renews seldom, but only while the cluster
-    /// keeps nothing for its session: for example no lock, and no orphan that the session has yet to report as unused.
-    /// Such an orphan appears whenever another client deletes a file, without any action of this mount. So the mount
-    /// asks its node each time (`may_idle`).
+    /// Each renewal is a write to the disks of all nodes, so an idle mount renews seldom. That is allowed only while
+    /// its session holds nothing, such as a lock or an unreported orphan. The mount cannot tell that by itself, because
+    /// another client may delete a file at any time. So the mount asks its node each time (`may_idle`).
     async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
         if since_last < KEEP_ALIVE_INTERVAL {
             return false;
@@ -125,10 +123,10 @@ impl ProxyParts {
         }
 
         let Some(&last) = orphans.last() else { return (Vec::new(), Page::First) };
-        // `prepare_report` makes the unused orphans impossible to open here, and records the orphans in use. A mount
-        // may be using an orphan only because its kernel still caches the inode, and can end such a use. So wake
-        // `Proxy::nameless`, from which the mount learns the recorded orphans.
+        // From now on, the unused orphans cannot be opened here.
         let unused = self.opens.lock().prepare_report(orphans);
+        // An orphan may be in use only because the kernel still caches its inode. The mount can end such a use, so wake
+        // `Proxy::nameless`, which tells the mount the orphans in use.
         self.orphans_asked.notify_waiters();
         (unused, Page::After(last))
     }
