@@ -3,8 +3,9 @@
 //! The leader sends entries to a follower in an *append*. Besides Raft's own answer, the response has two additions:
 //!
 //! * The free space on the follower's disk, so that the leader can refuse a command that would not fit.
-//! * Optionally a *report*. A follower with a [lease](crate::leases) must tell the leader which entries it has *heard*,
-//!   which means that it gives no more answers that those entries outdate. Sending that here saves a request.
+//! * Optionally a *report*. A follower with a [lease](crate::leases) answers reads by itself. While that lease lasts,
+//!   the leader applies an entry only after the follower has reported that it gives no more answers that the entry
+//!   outdates. Sending the report in this response saves a request.
 
 use super::bodies::{PackedEntry, pack, unpack};
 use super::leases::LeaseRequest;

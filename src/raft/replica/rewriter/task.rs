@@ -40,15 +40,15 @@ pub(super) struct Rewriter<'a> {
     pub(super) spare_memory: u64,
     /// When `spare_memory` is counted again.
     pub(super) next_count: Instant,
-    /// If the last search for bodies to evacuate has found none, the last purged entry at that time. Only the bodies of
-    /// purged entries can be freed, so the search is not repeated until a further purge brings new candidates, or until
-    /// the tracker has reason to examine all extents again, as after large deletions.
+    /// Avoids repeating a search that has found no body to evacuate. The value is the last purged entry at that search.
+    /// Only the bodies of purged entries can be freed, so a further purge brings new candidates. Large deletions may do
+    /// so too, so a scan that visits all extents resets the value to `None`.
     pub(super) nothing_to_evacuate_at: Option<LogIndex>,
     /// The bodies that the last evacuation has emptied, and that the log has not freed yet.
     pub(super) evacuated: BTreeSet<LogIndex>,
     /// The bodies of which no node has an intact copy.
     pub(super) unreadable: BTreeSet<LogIndex>,
-    /// The applied entry after the last rewrite. Its distance to the next rewrite tells how much clients have written.
+    /// The entry that was applied when the last rewrite ended. Later entries show how much clients have written since.
     pub(super) last_rewrite: LogIndex,
     /// The bytes of recently written files that may be rewritten without a pause. Each byte that clients write adds
     /// one, up to a limit ([`super::pace`]).
@@ -72,7 +72,8 @@ impl Rewriter<'_> {
             tracker: FragmentationTracker::default(),
             scanned: ScannedAt::default(),
             next_scan: now,
-            // A new leader does not know when files were written. With the index 0, none is idle for `IDLE_TIME`.
+            // A new leader does not know when files were written. The index 0 makes all written files count as busy
+            // until `IDLE_TIME` has passed.
             applied_history: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
             spare_memory: 0,
