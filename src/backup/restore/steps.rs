@@ -65,10 +65,9 @@ impl StepSender {
 
     /// As [`StepSender::make`], for an inode that is to expire.
     ///
-    /// The inode first gets a provisional deadline, a year away, and only then its data. The saved deadline is set at
-    /// the end of the restore, because nothing may expire while the tree is being built. Snapshots leave out the inodes
-    /// that have a deadline. So without the provisional one, a snapshot that is taken during the restore would keep
-    /// this inode's data.
+    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
+    /// But a snapshot leaves out only the inodes that have a deadline, and would keep this inode's data. So the inode
+    /// first gets a provisional deadline, a year away, and only then its data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -176,7 +175,8 @@ pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
 /// of seconds, such as that of [`EPHEMERAL`]. So such numbers are parsed here, and only other values by that parser.
 pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
     let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
-    // The word `inside` after the number marks an expiry that comes from a folder for temporary files.
+    // The word `inside` may follow the number. The file then has its deadline from a folder for temporary files, and
+    // loses the deadline when it is moved out of that folder.
     let inside = syntax::strip_inside(value);
     let digits = std::str::from_utf8(inside.unwrap_or(value)).ok();
     match digits.and_then(|digits| digits.parse().ok()) {

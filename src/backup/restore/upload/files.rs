@@ -1,9 +1,12 @@
 //! Creates the *files* of an upload, which are all inodes but directories, and their hard links.
 //!
 //! An [upload](super) builds a restored tree, from archives or from a snapshot. It enters each file and name in memory
-//! at once, and starts a *task* that sends the commands to the cluster. Many tasks run at a time. So a file is known by
-//! its position in `Upload::files`, and its inode number is a [`Created`]: a cell that the creating task sets, and for
-//! which the other tasks wait. A new name may replace an earlier file, which the task first unlinks (`make_free`).
+//! at once, and starts a *task* that sends the commands to the cluster. Many tasks run at a time, so a file may be
+//! needed before it has an inode number. A file is therefore known by its position in `Upload::files`. Its inode number
+//! is a [`Created`]: a cell that the creating task sets, and for which the other tasks wait.
+//!
+//! A new name may replace an earlier file. The upload then waits for that file's `last_task`, and the new task unlinks
+//! the name first (`make_free`).
 //!
 //! A small file of an archive is created together with its data. The data of a larger one follows in pieces, and the
 //! file is *open* meanwhile: each piece gets a task, and a last task sets the attributes. A file of a snapshot shares
@@ -35,14 +38,14 @@ impl Upload {
         let ino = Created::default();
         let file = self.push_file(ino.clone(), data_bytes, expiry);
 
-        // A file whose content follows is created with its full size, because it may end with a hole. Writing changes
-        // the times, and removes the attribute with the file's capabilities. So `close_file` sets the times again, and
-        // only then the extended attributes.
+        // The content follows in pieces. Writing them changes the times, and removes the extended attribute with the
+        // file's capabilities. So keep the attributes for `close_file`, which sets them after the writes.
         if let MemberKind::File(content) = kind
             && data.is_none()
         {
             let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
             self.open = Some(OpenFile { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
+            // The file may end with a hole, so it is created with its full size.
             metadata.changes.size = Some(content.size);
         }
         let new_name = self.name_file(&path, file).await?;
@@ -53,8 +56,7 @@ impl Upload {
         let task = async move {
             let at = new_name.make_free(&steps).await?;
             // Nothing may expire during the upload, so the saved deadline is set only at its end. Until then,
-            // `make_expiring` gives the file a deadline a year away, so that a snapshot that is taken meanwhile leaves
-            // the file out, like any file that expires.
+            // `make_expiring` gives the file a provisional deadline, which keeps the file out of snapshots.
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
