@@ -65,14 +65,12 @@ impl Follower {
     async fn follow(&mut self) {
         let mut last_answer_at = Instant::now();
         loop {
-            // Publish the progress for `stat`. A `stat` of a directory that another mount has removed waits until the
-            // directory's last events are raised. Otherwise its reply would make the kernel end the directory's watches
-            // before these events.
+            // The kernel ends the watches of a directory when a `stat` shows that the directory was removed. Watchers
+            // would then miss the directory's last events. So such a `stat` waits for the progress published here.
             let progress = self.fetched_through.map_or(ReplayProgress::NotFollowing, ReplayProgress::Through);
             self.mounted.replay.publish_progress(progress);
 
-            // For the age of an event, assume the worst: it has happened right after the last answer, and has waited at
-            // the node while the mount was busy or paused.
+            // The age of an event is unknown, so assume the worst: the event has happened right after the last answer.
             let waited_at_node = last_answer_at.elapsed();
             let Some(events) = self.fetch_events(REQUEST_TIME).await else {
                 sleep(RETRY_PAUSE).await;
@@ -85,12 +83,14 @@ impl Follower {
                 let previous_entry = LogIndex(event.index.0.saturating_sub(1));
                 self.mounted.replay.publish_progress(ReplayProgress::Through(previous_entry));
 
+                // A late event needs more care: programs may have opened or mounted something at its names meanwhile.
                 let age = waited_at_node + last_answer_at.elapsed();
                 let timing = if age > LATE_AFTER { Timing::Late } else { Timing::Prompt };
                 if let Err(Missed) = self.translate_and_replay(event, timing).await {
                     self.needs_rescan = true;
                 }
             }
+            // Some events were put off because a program here had their files open.
             self.replay_deferred().await;
 
             if self.needs_rescan {
