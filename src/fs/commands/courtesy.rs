@@ -7,6 +7,9 @@
 //! client asks, the courtesy is withdrawn, and the session ends. So a client that needs something from an overdue mount
 //! waits no longer than it would without courtesy.
 //!
+//! Other clients may also need a mount's *delegation*: the inodes that are reserved for its write-behind. Such a client
+//! *recalls* the delegation, which asks the mount to give the inodes back. That withdraws the courtesy too.
+//!
 //! Only mounts get courtesy, so the state must tell their sessions from those of other clients. For that, a mount
 //! *registers* its session. The state then records whether the courtesy is granted or withdrawn (`outages.courtesies`).
 //!
@@ -61,10 +64,11 @@ impl State {
     /// Whether the session holds something that forbids idling. An idle mount is overdue most of the time, although it
     /// is alive. So its session must hold none of these:
     ///
-    /// * A lock, or a *delegation* (inodes that are reserved for its write-behind), because any client that asked for
-    ///   one of them would end the session.
-    /// * An orphan that it may have open (`holds_of`), because the orphan is not deleted until the mount reports.
-    /// * The record of a fenced program, because `keelfs status` hides those records while a mount is overdue.
+    /// * A lock or a delegation. Any client that asked for one of them would end the session.
+    /// * An *orphan*, an inode without a name that the mount may have open (`holds_of`). The orphan is not deleted
+    ///   until the mount reports that it does not have the orphan open.
+    /// * The record of a *fenced* program, whose changes the mount refuses because the program has lost a lock or
+    ///   changes. `keelfs status` hides those records while a mount is overdue.
     fn holds_anything(&self, session: SessionId) -> bool {
         // An incident is the record of a program that a mount has either restarted or fenced.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
@@ -114,15 +118,11 @@ impl State {
         self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
     }
 
-    /// If the lock `wanted` conflicts with a lock of an overdue mount, returns what must be recalled so that the leader
-    /// ends the mount's session.
+    /// What to recall if an overdue mount holds a lock that conflicts with `wanted`: the mount's delegation if it has
+    /// one, and otherwise its courtesy. After [`State::recall`], the leader ends the mount's session.
     ///
-    /// A request that waits for a lock is part of the state, where [`State::deserves_courtesy`] sees it. A request that
-    /// only tries or tests a lock leaves no such trace, so the leader would never learn that the lock is needed.
-    /// Therefore the result is passed to [`State::recall`], which recalls the mount's delegation if it has one, and
-    /// otherwise withdraws its courtesy.
-    ///
-    /// An overdue session with neither a delegation nor a courtesy gives `None`, because the leader ends it anyway.
+    /// This serves requests that only try or test a lock. They leave no waiter in the state for
+    /// [`State::deserves_courtesy`] to see. So without a recall, the leader would never learn that the lock is needed.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
         let is_other_session = holder != wanted.session;
@@ -135,6 +135,7 @@ impl State {
         // `Blocked` identifies a delegation by a log index. For a courtesy, that field has the id of the session, which
         // is the index of the entry that has opened the session.
         let courtesy = self.courtesy_if_overdue(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
+        // A session with neither a delegation nor a courtesy needs no recall, because the leader ends it anyway.
         self.delegations.blocked(holder, cause).or(courtesy)
     }
 }

@@ -8,14 +8,17 @@
 //! named `config` are swapped.
 //!
 //! A [`MergePlan`] says what differs. It consists of [`Pair`]s: a `live` inode, and the `restored` one with the same
-//! path. `plan.top` is the pair of the top and the hidden directory. `plan.directories` has all pairs of directories,
-//! from the top down, and `plan.changed` has the top and the pairs that differ in their attributes or entries. With
-//! `plan.only_adds`, the merge only adds the entries that the live tree lacks.
+//! path.
+//!
+//! * `top` is the pair of the top and the hidden directory.
+//! * `directories` has all pairs of directories, from the top down.
+//! * `changed` has the top, and the pairs of directories that differ in their attributes or entries.
+//! * `swaps` has the names whose entries change places.
+//! * `links` has the hard links that a restored file has, and that the equal live file lacks.
+//! * With `only_adds`, the merge only adds the entries that the live tree lacks.
 //!
 //! Afterwards the hidden directory has what was replaced, beside the copies that were not needed, and the client
 //! deletes it. Watchers get renames into the hidden directory and out of it.
-//!
-//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth.
 
 use super::merge_plan::{MergePlan, Pair};
 use super::quotas::RestoredQuota;
@@ -28,7 +31,8 @@ use crate::{EventKind, Ino, Location, Name, Outcome, Refusal, Reply, UNCHANGED_F
 
 impl State {
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, top_quota: RestoredQuota) -> Outcome {
-        // Quotas may refuse the result, so all changes are made in a clone.
+        // Quotas may refuse the result, so all changes are made in a clone. A quota limits the *total* of a directory:
+        // the number of names and bytes below it, at any depth.
         let before = &*self;
         let mut merged = before.clone();
         merged.without_totals(|state| state.move_merged_names(entry, plan));
@@ -38,7 +42,8 @@ impl State {
         if !plan.only_adds {
             merged.restore_directory_attributes(entry, before, plan);
         }
-        // If the tree had no folder for temporary files, no inode can have a deadline from such a folder.
+        // A *folder* is a directory for temporary files, which gives everything below it a deadline to expire. If the
+        // tree had no folder, no inode has such a deadline.
         if !before.derived.temporary_folders.is_empty() {
             merged.end_deadlines_outside_folders(entry, before, plan);
         }
@@ -206,9 +211,8 @@ impl State {
         self.record_event(EventKind::Attributes, live);
     }
 
-    /// End the deadlines of all inodes that are no longer inside a *folder*. That is a directory for temporary files,
-    /// which gives everything below it a deadline to expire. A merge takes an inode out of a folder in two ways: a
-    /// folder gets the attributes of an ordinary directory, or an entry is swapped out of a folder.
+    /// End the deadlines of all inodes that are no longer inside a folder. A merge takes an inode out of a folder in
+    /// two ways: a folder gets the attributes of an ordinary directory, or an entry is swapped out of a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
             self.end_stale_deadlines(entry, before, directory);
