@@ -1,10 +1,14 @@
 //! The [`Reader`], and how it gets a state that is fresh enough for an answer.
 //!
 //! A linearizable answer must reflect every change that completed before the query began. So a node asks the leader for
-//! a *read index*, a log index that covers all those changes, and waits until it has applied that index. A node with a
-//! *lease* can skip the request, because no change becomes visible before that node has heard of it
-//! ([`Replica::leases`]). A client may also accept a stale answer ([`Freshness::Nearest`]), or demand that a majority
-//! confirms the read index ([`Freshness::Confirmed`]).
+//! a *read index*, a log index that covers all those changes, and waits until it has applied that index. A client may
+//! also accept a stale answer ([`Freshness::Nearest`]), or demand that a majority confirms the read index
+//! ([`Freshness::Confirmed`]).
+//!
+//! A node with a *lease* needs no read index, because no change becomes visible before that node has heard of it
+//! ([`Replica::leases`]). The node computes the answer and its *dependencies*: the objects whose change would outdate
+//! the answer. If a change of a dependency may be visible but is not applied here yet, the node waits for that change,
+//! and computes the answer again.
 //!
 //! A mount with write-behind holds a *delegation* of some inodes, and may have changes of them that no node knows yet.
 //! If a query needs such an inode, the delegation is a *blocker*. The node *recalls* the delegation, which makes the
@@ -101,8 +105,8 @@ impl Reader {
     /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
     /// stale value is enough.
     ///
-    /// `evaluate` returns the value and its *dependencies*: the objects whose change would outdate the value, or `None`
-    /// if these are unknown. `with_state` passes the dependencies on only if a client may cache the value.
+    /// `evaluate` returns the value and its dependencies, or `None` if these are unknown. The result includes the
+    /// dependencies only if a client may cache the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
@@ -117,9 +121,8 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // Name no dependencies for the list of blockers, so that the recall begins at once. Otherwise a node
-                // with a lease would first wait until the list is fresh. A stale list does no harm, because it never
-                // reaches the client.
+                // The list of blockers may be stale, because it never reaches the client. So name no dependencies: a
+                // node with a lease then has no change to wait for, and the recall begins at once.
                 return (Evaluation::Blocked(delegations), no_dependencies());
             }
             let (value, dependencies) = evaluate(state);
