@@ -213,9 +213,9 @@ impl NodeTable {
             self.get_or_add(node.id).place = Place::MayHaveLeft(former_parent);
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
         } else {
-            // The node was placed while this lookup was running, as by a rename of this mount. The lookup may have
-            // found the name from before that rename, so `parent` must not be recorded as the node's new place. Without
-            // a recorded move the mount cannot learn the outcome, so it assumes that the kernel repeats the call.
+            // The node was placed while this lookup was running. For example, this mount has just renamed `a/d` to
+            // `b/d`, but the lookup has still found `d` in `a`. So `parent` may be outdated, and no move is recorded.
+            // The mount then cannot learn the outcome, and assumes that the kernel repeats the call.
             self.expect_retry(caller.tid);
         }
         node.id
@@ -233,8 +233,10 @@ impl NodeTable {
         self.is_above(node, parent)
     }
 
-    /// Whether the kernel has the directory in another node of the same parent directory. A move out of that node would
-    /// change the `..` of all processes that work in the directory, so `parent` needs its own duplicate of it.
+    /// Whether the kernel has the directory in another node of the same parent directory.
+    ///
+    /// For example, the directory `p` has the nodes P1 and P2. The kernel has `d` in P1, and a lookup finds `d` in P2.
+    /// A move to P2 would change the `..` of all processes that work in `d`. So P2 needs its own duplicate of `d`.
     fn is_in_duplicate_of(&self, ino: Ino, parent: INodeNo) -> bool {
         let is_duplicate = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
         self.nodes(ino).iter().filter_map(Node::parent).any(is_duplicate)

@@ -139,8 +139,8 @@ fn ask_until_accepted(file: &OwnedFd) -> bool {
 
 /// Force a request, and compare the kernel's copy with the reply to it.
 fn ask_and_compare(file: &OwnedFd) -> Try {
-    // After a refresh, the mount assumes that the copy has all attributes of the reply on which the kernel bases
-    // decisions. So compare the permissions and the link count too, and not only the size.
+    // The kernel bases decisions not only on the size, but also on the permissions and the link count. After a refresh,
+    // the mount assumes that the copy agrees with the reply in all of these.
     let decisive = |stat: Statx| (stat.stx_size, stat.stx_mode, stat.stx_uid, stat.stx_gid, stat.stx_nlink);
     let Some(replied) = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC) else { return Try::StatxFailed };
     let Some(copy) = statx(file, Path::new(""), AtFlags::STATX_DONT_SYNC) else { return Try::StatxFailed };

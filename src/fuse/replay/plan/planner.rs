@@ -1,13 +1,11 @@
-//! Helps to raise inotify events for the changes of other mounts: finds out where a changed name is now, and who may be
-//! using it.
+//! Finds out where a name that another mount has changed is now, and who may be using it.
 //!
-//! An *event* reports a change that another mount has made. A [*plan*](super) lists the system calls with which a child
-//! of the mount, the *replay process*, repeats that change, so that the kernel raises inotify events. The event has a
-//! [`Site`], which says where a name was at the time of the change. But the calls run later: after `d/a` was removed,
-//! `d` may have been renamed or removed too, or `a` may exist again.
+//! The kernel raises inotify events only for local system calls. So when another mount removes `d/a`, a child of this
+//! mount, the *replay process*, repeats the change: it calls `unlink("d/a")`. For that call to succeed, the mount
+//! *shows* the process an inode at `a`, as if the name still existed. A [*plan*](super) lists such calls.
 //!
-//! The mount can *show* the replay process any inode at a name, even a *placeholder*, an inode that is not in the tree.
-//! An inode is *known* if the kernel has it in its cache. Only a known inode can be watched or in use.
+//! The mount learns of the change from an *event*, whose [`Site`] says where the name was at that time. But the calls
+//! run later: `d` may have been renamed or removed since, or `a` may exist again. So a plan needs the present tree.
 
 use super::steps::EventName;
 use crate::callers::replay::{Shown, ShownName};
@@ -56,7 +54,8 @@ impl Planner<'_> {
     /// in the root, such as `.keelfs-replay-42`. The inode number makes the name unique.
     fn resolve_by_detour(&self, parent: Ino, name: &[u8]) -> Result<EventName, Failure> {
         let made_up = format!("{PROBE}-{}", parent.0);
-        // If the kernel does not know the directory, nobody watches it, and a placeholder will do.
+        // If the kernel does not know the directory, nobody watches it. Then a *placeholder* will do: an inode that is
+        // not in the tree.
         let shown_parent =
             if self.is_known(parent) { parent } else { self.mounted.replay.new_placeholder(FileKind::Directory) };
         let in_root = location(self.mounted.root.ino(), made_up.as_bytes())?;
@@ -94,6 +93,7 @@ impl Planner<'_> {
         none_if_missing(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
     }
 
+    /// Whether the kernel has the inode in its cache. Only such an inode can be watched or in use.
     pub(super) fn is_known(&self, ino: Ino) -> bool {
         ino == self.mounted.root.ino() || self.mounted.files.handles().is_known(ino)
     }
