@@ -25,8 +25,10 @@ impl Log {
     /// Open the log in `dir`, or create it. The caller must hold the lock of the directory.
     ///
     /// A *torn write* is an unacknowledged write at the end of the log that a crash has interrupted. It is cut off, and
-    /// a copy of it is kept. Damage to acknowledged records is an error. Opening verifies only the last bodies of the
-    /// log, which may be torn because no later record proves that they were synced.
+    /// a copy of it is kept. Damage to acknowledged records is an error.
+    ///
+    /// Opening does not verify most *bodies*, the file data in the entries. It verifies only the last ones, which may
+    /// be torn because no later record proves that they were synced.
     pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
