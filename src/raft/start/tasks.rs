@@ -6,7 +6,7 @@
 //! | [`compare`] | compares the hash of this node's state with those of the peers |
 //! | [`dead_bodies`] | frees the data of deleted files if this node is too full to catch up |
 //! | [`join_elections`] | enables elections when the members have admitted this process |
-//! | [`downtime`](crate::members::downtime) | records the last stamp, so that time without a leader can be counted |
+//! | [`downtime`](crate::members::downtime) | records the last cluster time, to count the time without a leader |
 //! | `send_announcements` | as the leader, tells the nodes with a [lease](crate::leases) how far they may apply |
 //! | `keep_lease` | as a follower, keeps a lease from the leader while this node serves reads |
 //! | `run_previews` | applies entries early to a copy of the state, to learn which cached answers they outdate |

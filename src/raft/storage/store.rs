@@ -4,8 +4,9 @@
 //! served from the [`Tail`] in memory if possible, and otherwise from the disk, where damaged entries are repaired on
 //! the way.
 //!
-//! Bodies are large, and only replication needs them. openraft does not say what a read is for, but version 0.10.2 uses
-//! another method for each purpose. This table comes from its source, and must be checked with each new version:
+//! An entry has a command, and may have a *body*: the file data of a write. Bodies are large, and only replication
+//! needs them. openraft does not say what a read is for, but version 0.10.2 uses a different method for each purpose.
+//! This table comes from its source, and must be checked with each new version:
 //!
 //! | method | caller | bodies |
 //! |---|---|---|
@@ -245,12 +246,13 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // A leader answers reads by itself for as long as it knows that no other node can be elected. So this node must
-        // not campaign before that time has ended. This is the place to wait: every campaign begins with saving the
-        // candidate's vote for itself, and openraft does nothing else until this call returns. openraft also saves that
-        // vote again when the candidate has won, but then marks it as `committed`.
+        // Every campaign begins with saving the candidate's vote for itself. The winner saves that vote again, but
+        // marked as `committed`.
         let is_campaign = !vote.committed && vote.leader_id.node_id == self.parts.own;
         if is_campaign {
+            // A leader answers reads by itself for as long as it knows that no other node can be elected. So this node
+            // must not campaign before that time has ended. Waiting here delays the campaign, because openraft does
+            // nothing else until this call returns.
             self.parts.leases.trust.wait_for_own_vote().await;
         }
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
@@ -289,7 +291,8 @@ impl RaftLogStorage<Types> for Store {
             syncs.end_append(bytes);
             callback.io_completed(result.map_err(io_error));
         });
-        // The holders of leases begin to invalidate what the entries touch while the disk writes.
+        // The entries may outdate answers that clients cache under a lease. Their invalidation can begin while the disk
+        // still writes.
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
 

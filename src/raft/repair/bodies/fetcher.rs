@@ -1,4 +1,4 @@
-//! Asks peers for bodies, and stores them durably in the log.
+//! Asks peers for *bodies*, the file data of log entries, and stores them durably in the log.
 //!
 //! A node needs [bodies of its peers](super) when it receives a Raft snapshot, which refers to bodies but does not
 //! contain them, and when one of its own bodies is damaged. A peer may reply that a body is *dead*: a committed entry
@@ -52,9 +52,9 @@ impl Fetcher {
     /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
     /// indexes of those that turn out to be dead.
     ///
-    /// * At the indexes `maybe_uncommitted`, this log's entries may differ from the committed ones, so the bodies of
-    ///   these entries do not count as present. Purged entries are committed, so the range must begin above them.
-    /// * `retention` tells a witness its *horizon*, the index up to which it needs no bodies.
+    /// * `retention` matters on a *witness*, a node that needs no bodies up to a certain index, its *horizon*.
+    /// * `maybe_uncommitted` has the indexes at which this log's entries may differ from the committed ones. Their
+    ///   bodies do not count as present. The range must begin above the purged entries, which are committed.
     /// * `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
     ///
     /// If no node can send one of the bodies, this fails, but fetches the other bodies first. Otherwise one damaged
@@ -142,8 +142,8 @@ impl Fetcher {
         wanted: &mut Vec<u64>,
         dead: &mut Vec<u64>,
     ) -> io::Result<()> {
-        // `wanted` begins with the `unreadable` bodies for which the node has responded without a usable copy. They
-        // stay in `wanted` for the next node, and this node is asked only for the bodies after them.
+        // The number of bodies of which the node has no usable copy. They stay at the front of `wanted`, for the next
+        // node. This node is asked only for the bodies after them.
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
