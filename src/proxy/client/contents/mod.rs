@@ -4,11 +4,13 @@
 //! single pages all over its files, and would use little of each piece. So such a read fetches only its own range. That
 //! range is cached as it is, and serves only the same range again, because a database repeats its ranges exactly.
 //!
-//! Bytes are cached together with a [`Head`], the version and the size of their file. A change by another client
-//! outdates all cached bytes of the file. An *own write*, a write of this client, outdates only the
+//! The cache is valid only while the client has a *lease* from a node, which then reports the changes of other clients.
+//! Such a change outdates all cached bytes of the file. An *own write*, a write of this client, outdates only the
 //! [blocks that it covers](super::changes). For example, after this client has written the first 4 KiB of a cached
-//! piece, the rest of the piece still serves reads. But the `Head` of the piece is outdated: it has the old version,
-//! and perhaps the old size.
+//! piece, the rest of the piece still serves reads.
+//!
+//! Bytes are cached together with a [`Head`], the version and the size of their file. Any own write outdates the
+//! `Head`: it then has the old version, and perhaps the old size.
 
 use super::cache::{Cache, CacheFill, Cached, Key, Lease, Value};
 use bytes::{Bytes, BytesMut};
@@ -27,16 +29,20 @@ pub(crate) enum Needs {
     BytesAndHead,
 }
 
-/// Lets a read go ahead without waiting for an own write in flight. A baseline is an earlier fetch from the file, since
-/// which only this client has written to the file, and not to the wanted bytes. So any state of the node from that
-/// fetch on has the right bytes.
+/// An earlier fetch from a file, which lets a read go ahead without waiting for an own write in flight.
+///
+/// For example, this client has fetched page 1 of a file, is now writing page 3, and wants to read page 5. Since that
+/// fetch, no other client has changed the file, and this client has not written page 5. So every state of the node from
+/// that fetch on has the right bytes of page 5, whether or not it includes the write.
 pub(super) struct Baseline {
-    /// The node to ask, and the time of the earlier fetch. The response is cached as if it had been requested at that
-    /// time, so that the blocks of all later own writes count as outdated. That is needed because the read may also
-    /// fetch bytes around the wanted ones, which may lack those writes.
+    /// The node to ask, and the time of the earlier fetch.
+    ///
+    /// The read may fetch more than the wanted bytes, such as page 3 without the write. So the response is cached as if
+    /// it had been requested at the earlier time. The blocks of all later own writes then count as outdated.
     pub(super) fill: CacheFill,
     /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
+    /// The inodes and names whose change would outdate the earlier fetch.
     pub(super) dependencies: Arc<[Object]>,
 }
 
