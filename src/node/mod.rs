@@ -4,13 +4,13 @@
 //!
 //! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with
 //!    the same directory or port fails before it changes the log.
-//! 2. [`Claim::start`] increments the *incarnation*, the number of starts that the data directory stores. It learns
-//!    which certificates are revoked, and opens the log.
+//! 2. [`Claim::start`] increments the *incarnation*, the number of starts that the data directory stores. It opens
+//!    the *ledger*, which says which certificates are revoked, and then the log.
 //! 3. Raft and the listener start. Raft votes only after the node's *admission*, in which the other members check that
 //!    the data directory is neither emptied nor an old copy.
 //! 4. In a new cluster, the node with the lowest id *founds* the cluster: it writes the first membership to the log.
-//! 5. The background tasks start. So do the *front ends*, the status page and the cs733 protocol, which are clients of
-//!    the node in its own process.
+//! 5. The background tasks start. So do the *front ends*, which are clients of the node in its own process: the status
+//!    page, and the gateway for *cs733*, a text protocol to read and write files.
 //!
 //! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft
 //! stops next. The listener stops last, because Raft needs it until then.
@@ -409,9 +409,9 @@ impl Node {
     /// Stop the node in an orderly way. Each step has a time limit. The log stays open, and may be written, until the
     /// runtime ends.
     pub async fn stop(&mut self) {
-        // Wait until mounts with write-behind have sent their queued changes. This must come before `stop_front_ends`
-        // stops the expiry task, or the wait could not skip a mount that has been silent for too long. That silence is
-        // measured by the times of log entries, and in an idle cluster only the expiry task writes entries.
+        // Wait until mounts with write-behind have sent their queued changes. The wait skips a mount that has been
+        // silent for too long, as measured by the times of log entries. In an idle cluster, only the expiry task writes
+        // entries. So the wait must come before `stop_front_ends` stops that task.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
