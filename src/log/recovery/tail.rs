@@ -94,7 +94,8 @@ impl Gaps<'_> {
     }
 }
 
-/// The end of the State record, with which every segment begins. It repeats the vote and the ends of the log.
+/// The end of the State record, with which every segment begins. It repeats the vote, and the last
+/// appended, committed and purged entries.
 fn state_record_end(segment: &Segment, scan: &Scan) -> Result<u64, StorageError> {
     match scan.records.first() {
         Some(first) if first.header.kind == RecordKind::State => Ok(first.position.end()),
@@ -114,8 +115,8 @@ fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Res
     // Each header counts the segment's control records (votes, truncations and the like), and the writer continues that
     // count. The State record is the first of them, hence the default of 1.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
-    // Compute the proven offset again from the remaining records, because a record that was cut off may have proven
-    // more. The writer then writes the missing proof again.
+    // A record that was cut off proves nothing any more, so compute the proven offset again. If that offset is before
+    // `end`, the next record that the writer appends proves the rest.
     let proven = scan.records.iter().map(|record| record.header.durable as u64).fold(state_end, u64::max);
     Ok(Tail { segment, end: scan.end, proven, controls, rows, recorded })
 }
@@ -213,8 +214,8 @@ fn fetch_gap(segment: &Segment, scan: &Scan, gap: &Gap, fetch: &FetchEntries) ->
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
     let next = index_after(last);
-    // Ask for `next` with one more index on each side. `fetch` keeps asking only until it has the inner entries of a
-    // range. It takes the two outer ones as optional, for comparison.
+    // The range has one more index on each side of `next`. The entry before is compared with `last`. The index after is
+    // needed because `fetch` does not wait for the last entry of a range.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
     if last.is_some_and(|last| may_differ_at(last, committed, &fetched)) {
@@ -232,12 +233,11 @@ fn may_differ_at(ours: EntryId, committed: Option<u64>, fetched: &[Entry]) -> bo
     }
 }
 
-/// Whether a gap held only one copy of earlier data, so that no new entry is lost. Such a copy is an Import record,
-/// with the body of an entry, or a Repair record.
+/// Whether a gap held a single record that was a *copy* of earlier data. Then no new entry is lost. An Import record is
+/// the copy of an entry's body, and a Repair record that of a whole entry.
 ///
-/// The header at the start of the gap is damaged, so no single field is reliable. But its fields are trusted if four of
-/// them agree: the kind is that of a copy, the index is that of an earlier entry, and the lengths of command and body
-/// fill the gap exactly.
+/// The header at the start of the gap is damaged, so no single field is reliable. The fields are trusted only if they
+/// all agree: the kind is that of a copy, the index is that of an earlier entry, and the lengths fill the gap exactly.
 fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     // The header cannot be decoded, so its fields are read by their offsets in `segment::format`.
     let head = segment.read_or_zeros(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
