@@ -8,14 +8,14 @@
 //! other mounts as system calls, so that the kernel raises inotify events. Its requests get special answers, which
 //! change nothing ([`Adapter::run_replayed`]).
 //!
-//! The kernel names an inode by a number of its own (`INodeNo`), and an open file by a *handle*. Inodes in snapshots,
-//! which are read-only, have special numbers called *aliases*. A task converts a number to an inode of the tree with:
+//! The kernel names an open file by a *handle*, and an inode by a number of its own (`INodeNo`). [`Call::ino`] converts
+//! that number to an inode of the tree. Outside a task, `self.mounted.ino` does the same.
 //!
-//! * [`Call::ino`], if the request may also concern a snapshot. Outside a task, `self.mounted.ino` does the same;
-//! * [`Call::live_ino`], which fails with `EROFS` for an inode in a snapshot;
-//! * [`Call::ino_to_change`], which fails likewise, except for `.snapshots`, the made-up directory that lists the
-//!   snapshots. A program such as `rsync` may want a directory of that name for itself. So if a request changes
-//!   `.snapshots`, a real directory is first created in its place.
+//! Snapshots are read-only, so two other conversions protect them:
+//!
+//! * [`Call::live_ino`] fails with `EROFS` for an inode in a snapshot.
+//! * [`Call::ino_to_change`] fails likewise. But for `.snapshots`, the made-up directory that lists the snapshots, it
+//!   creates a real directory in that place. A program such as `rsync` may want a directory of that name for itself.
 //!
 //! Invariants:
 //!
@@ -72,7 +72,8 @@ impl Adapter {
             Err(errno) => return reply.error(errno),
         };
         let ino = self.mounted.ino(inode);
-        // Nothing in a snapshot changes, and nobody can get an exclusive lock there. So a shared lock needs no record.
+        // An *alias* is the number of an inode in a snapshot. Nothing changes there, and nobody can get an exclusive
+        // lock. So a shared lock needs no record.
         if is_alias(ino) {
             return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
         }
@@ -93,8 +94,8 @@ impl Adapter {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        // If another mount moves a directory, the kernel must move the directory in its cache too, which can fail. To
-        // handle that, the mount records under which parent each reply has shown a directory. `route` has that parent.
+        // `route` says under which parent the reply shows a directory to the kernel. The mount records that, to help
+        // the kernel follow when another mount moves the directory (see `kernel_cache::directory_nodes`).
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
@@ -303,6 +304,7 @@ impl Filesystem for Adapter {
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
         }
+        // Nothing can be written in a snapshot (`is_alias`), or on a read-only mount.
         if is_writable(flags) && (is_alias(self.mounted.ino(inode)) || self.is_read_only()) {
             return reply.error(Errno::EROFS);
         }
@@ -523,9 +525,10 @@ impl Filesystem for Adapter {
             return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
         // Only a reply can lower the kernel's size of a file. So when a file has shrunk, a thread of the mount, the
-        // *refresher*, calls `statx` on the file, and the requests of programs wait until it is done. These waiting
-        // requests may use up the limit of requests in flight, and then no task could start. So the refresher gets its
-        // reply without a task, from attributes that were stored for it.
+        // *refresher*, calls `statx` to get such a reply. The attributes for that reply are stored already.
+        //
+        // The reply must not need a task: the requests of programs wait for the refresher, and may have used up the
+        // limit of requests in flight.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
             let ino = self.mounted.ino(inode);
             let stored = self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).unwrap_or(None);
@@ -630,13 +633,12 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // A read of the capabilities tells the mount that the next `chown` or `truncate` is an ordinary one, which must
-        // clear the file's *privileges*: its capabilities and setuid bits. The other case is overlayfs, which copies a
-        // file to its upper layer by setting the privileges, and then the size and the owner. That must clear nothing,
-        // and the kernel reads no capabilities in between (see `operations::privileges`).
+        // A `chown` or `truncate` clears a file's *privileges*: its capabilities and setuid bits. The mount makes an
+        // exception for the thread that has just set them, because overlayfs copies a file in that order (see
+        // `operations::privileges`). The kernel reads the capabilities only before an ordinary `chown` or `truncate`,
+        // so this read ends the exception.
         //
-        // So forget which thread has last set the privileges. Do that outside the task: if the task failed to start,
-        // the kernel would still make the change.
+        // End it outside the task: if the task failed to start, the kernel would still make the change.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }

@@ -74,14 +74,15 @@ impl Adapter {
         let tid = call.tid;
         let deadline = call.deadline;
         let mounted = self.mounted.clone();
+        // For monitoring, `activity` records the type and the duration of each request.
         let begun = Begun::new(request, call.arrived);
+        // The *proxy*, the mount's client of the cluster, stops sending the commands of a caller that was killed.
+        // `waits_for` below tells the proxy who the caller is.
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
         // The reply may let the kernel cache a name. The mount keeps a record of each such name, which must not expire
         // while the reply is still unsent. Dropping the guard `sending` marks the reply as sent, even after a panic.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
-        // `waits_for` names the calling thread to the *proxy*, the mount's client of the cluster, which stops sending
-        // the commands of a killed caller. The work is boxed, because each future that wraps it would otherwise hold a
-        // copy.
+        // The work is boxed, because each future that wraps it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
         self.start(request, async move {
             let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
@@ -175,9 +176,9 @@ impl Adapter {
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
-            // When the caller gets a signal, the kernel interrupts the request, which sets `signal`. The work then
-            // normally cancels the wait, and ends by itself. The timeout is only for a caller in another pid namespace,
-            // where the mount cannot see whether the signal has killed it. It counts from the signal.
+            // The wait has no deadline. When the caller gets a signal, `signal` is set, and the work cancels the wait.
+            // The timeout limits only that cancellation, and only for a caller in another pid namespace: the mount
+            // cannot see whether such a caller was killed.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

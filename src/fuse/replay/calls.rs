@@ -6,10 +6,11 @@
 //! calls, and the mount was killed during one, the mount could never exit: the thread would wait for its reply until
 //! the device is closed, and the device would stay open until the thread has ended.
 //!
-//! The mount answers the calls without changing anything. But the process keeps nothing open between calls, so that the
-//! mount can be unmounted. The mount point may then lead to another file system, where a call would make a real change.
-//! So before each call, the process makes a *probe*: it looks up a special name. Only the mount that has started the
-//! process answers that lookup with [`PROBE_ERROR`]. The paths of the calls may not leave that mount either.
+//! The mount answers the calls without changing anything. On any other file system, a call would make a real change. So
+//! the path of a call may not leave the mount, and before each call, a *probe* checks that the mount is still there.
+//! The probe looks up a special name, which only the mount that has started the process answers with [`PROBE_ERROR`].
+//!
+//! The process keeps nothing open between calls, because that would prevent an unmount.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,

@@ -1,9 +1,10 @@
 //! Sets and removes extended attributes: parses the value, checks the caller's rights, and submits the command.
 //!
 //! Most attributes are simply stored. But the names `user.keelfs.*` are [*virtual*](super): setting one asks for an
-//! action. For example, `user.keelfs.ttl` becomes the command `SetExpiry`. `user.keelfs.cas` becomes `Replace`, a
-//! *swap* of the file's content if the file has the expected version. Swaps, and *transactions*, which change several
-//! names at once, need [further steps](super::swap). Each virtual name also has a short form, its *alias* `keelfs.*`.
+//! action. For example, `user.keelfs.ttl` becomes the command `SetExpiry`.
+//!
+//! Two actions need [further steps](super::swap). A *swap* (`user.keelfs.cas`, the command `Replace`) replaces the
+//! content of a file if the file has the expected version. A *transaction* changes several names at once.
 
 use super::names::{VIRTUAL_PREFIX, needs_administrator};
 use crate::abi::errno::of_refusal;
@@ -62,8 +63,7 @@ impl Call {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
             // In a *folder for temporary files*, new files expire at any depth, even in subdirectories to which the
-            // caller has no access. So only the owner may make or change such a folder. The first two commands make
-            // one. `SetDefaultTtl` needs the check only if the directory is such a folder already.
+            // caller has no access. So only the owner may make or change such a folder.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
                 let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
                 if makes_folder || self.is_temporary_folder(ino).await? {
@@ -142,9 +142,9 @@ impl Call {
         if needs_administrator(name) {
             return self.check_security_change();
         }
-        // Everybody may write to a symbolic link, and to a sticky directory such as `/tmp`, so the kernel restricts the
-        // names `user.*` there. It does not know that `keelfs.ttl` means `user.keelfs.ttl`, so the mount checks an
-        // alias.
+        // Each virtual name has a short form, its *alias*: `keelfs.ttl` means `user.keelfs.ttl`. The kernel restricts
+        // the names `user.*` on symbolic links and on sticky directories such as `/tmp`, because everybody may write to
+        // those. The kernel does not know the aliases, so the mount must check them.
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
