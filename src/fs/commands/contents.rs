@@ -108,9 +108,8 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // Forget the file's *correction* once the file has no extents. A correction is a value that defragmentation
-        // stores so that the hash of the file's extents stays the same although the extents are replaced (see
-        // `rewrite.rs`).
+        // Defragmentation replaces the extents of a file, and stores a *correction* that keeps their hash the same (see
+        // `rewrite.rs`). A file without extents needs none.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }

@@ -63,9 +63,9 @@ impl State {
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, old_tree_total);
         }
-        // A `default-ttl` can make a directory a folder for temporary files, and has moved with the other attributes.
-        // If `outer` has stopped being a folder, the files that it now contains lose the deadlines that hold only in a
-        // folder. The old tree keeps its deadlines, because `inner` has become its folder.
+        // A *folder* is a directory for temporary files. These files expire, but lose their deadlines outside a folder.
+        // The attribute that makes a folder (`default-ttl`) was exchanged too, so `outer` may no longer be one. The old
+        // tree keeps its deadlines, because `inner` has become its folder.
         if was_folder && !self.is_folder(outer) {
             self.end_folder_deadlines_below(entry, outer);
         }

@@ -33,10 +33,10 @@ enum Comparison {
     ByExtents,
 }
 
-/// The visit of one name of a differing inode.
+/// The visit of one name of a differing inode. One answer has a limited number of steps, which bounds its work.
 enum Step {
     Listed(DifferingName),
-    /// The name is outside the compared directory. It is a step too, so that the limit of steps bounds the work.
+    /// The name is outside the compared directory. It is not listed, but finding that out was work too.
     Outside,
 }
 
@@ -55,7 +55,7 @@ impl State {
             let is_in_both = old.tree.linked_inode(ino).is_ok() && new.tree.linked_inode(ino).is_ok();
             let comparison = if is_in_both { Comparison::ByVersion } else { Comparison::ByExtents };
             let steps = old.steps_for(ino, comparison).chain(new.steps_for(ino, comparison));
-            let positions = (0..).map(move |position| (ino, position));
+            let positions = (0..).map(move |earlier_steps| (ino, earlier_steps));
             positions.zip(steps).filter(|(position, _)| *position >= from)
         });
 
@@ -132,8 +132,8 @@ fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iter
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
-    // An inode is *transient* if it has a name, and will disappear by itself. `is_lasting` alone would not do, because
-    // it is also false for an orphan. An inode that has a name in only one tree must not be left out.
+    // An inode is *transient* if it has a name, and will disappear by itself. An inode without a name is not lasting
+    // either, but must not count as transient: an inode that has a name in only one tree is listed.
     let is_transient =
         |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
     changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))
