@@ -8,9 +8,11 @@
 //! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
 //! first waits until the cluster has confirmed the append.
 //!
-//! The shadow answers what it can, but only while its delegation is *usable*: until the delegation runs out, or the
-//! client begins to return the inodes. Afterwards, other clients may have changed the inodes. Any other query goes to
-//! the cluster, once the cluster has the queued changes on which the answer depends.
+//! So the shadow answers the queries that it can. Any other query goes to the cluster, once the cluster has the queued
+//! changes on which the answer depends.
+//!
+//! The shadow answers only while its delegation is *usable*: until the delegation runs out, or the client begins to
+//! return the inodes. Afterwards, other clients may have changed the inodes.
 //!
 //! The shadow does not know all names of a borrowed directory. So when the cluster says that a name does not exist
 //! there, the shadow remembers that, and can then create the name without another lookup.
@@ -55,6 +57,7 @@ impl WriteBehindClient {
         }
         let answer = from_cache()?;
         match &answer {
+            // Future changes must get later times than those that the program sees here.
             Ok(Answer::Attributes(found)) => holder.advance_seen_time(found),
             // `holder` has been locked since before the cache was asked, so the delegation cannot have changed.
             Err(Refusal::NoSuchName) => remember_missing_name(&mut holder, query),
@@ -63,9 +66,11 @@ impl WriteBehindClient {
         Some(answer)
     }
 
-    /// For a mount that is about to give the attributes of this inode to the kernel. The guard blocks invalidations,
-    /// because one that overtook the attributes would leave them outdated in the kernel's cache. If the inode is
-    /// borrowed, the guard has its attributes from the shadow. `None`: the kernel must not cache the attributes.
+    /// Block the cache's invalidations while a mount gives the attributes of this inode to the kernel. Otherwise an
+    /// invalidation could reach the kernel first, and the kernel would then cache outdated attributes.
+    ///
+    /// For a borrowed inode, the guard also has the attributes from the shadow. `None`: the kernel must not cache the
+    /// attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         let holder = self.holder.lock();
         let mut guard = self.shared.cache.get()?.block_invalidations();

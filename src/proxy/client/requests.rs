@@ -1,8 +1,10 @@
 //! A method of [`Client`] for each request that the proxy sends to the nodes.
 //!
 //! A *try* sends a request once, to one node. Most methods make a [*call*](super), which repeats tries until its
-//! deadline, and each method chooses how ([`Retry`]). The methods at the end make a single try, because a lease is with
-//! one node, or because their caller can do without the response.
+//! deadline. Each method chooses how ([`Retry`]).
+//!
+//! The methods at the end make a single try. Either their caller can do without the response, or they concern a
+//! *lease*: one node's permission to cache its answers for a short time. No other node could respond about that lease.
 //!
 //! Each try tells the node how many milliseconds the client will wait, `wait_ms`. So a call takes a function that
 //! builds the request from that number.
@@ -26,9 +28,9 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        // A command that is delayed on its way must usually not be executed any more. So each try carries the newest
-        // cluster time that this client has heard, and the leader refuses the try if that time is too old. A command
-        // that does no harm if it is late carries no time, and so is never refused as late.
+        // A command that was delayed on its way must usually not be executed any more. So each try says when it was
+        // sent: `heard` is the newest time of the cluster's clock that any response has named. The leader refuses the
+        // try if that time is too old. A command that does no harm if it is late carries no time.
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let build_request = |wait_ms| {
             let submit = Submit { request: request.clone(), wait_ms };
@@ -144,10 +146,11 @@ impl Client {
         answer.is_some_and(|(may_idle, _)| may_idle)
     }
 
-    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` is the log index up to
-    /// which the cache has applied the invalidations.
+    /// Renew the lease with the number `lease`, and wait for the next *invalidation*, which tells the cache what has
+    /// changed. `dropped` is the log index up to which the cache has applied the invalidations.
     ///
-    /// A node of an earlier release sends no cost.
+    /// With the `LeaseCost`, the client works out how much its lease delays the changes of other clients. A node of an
+    /// earlier release sends none.
     pub(crate) async fn renew_lease(
         &self,
         node: SocketAddr,
