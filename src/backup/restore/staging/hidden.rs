@@ -1,8 +1,10 @@
 //! Creates the hidden directory of a restore, and begins the upload into it.
 //!
 //! Programs must never see a half-restored tree. So the tree is [uploaded into a hidden directory](super), and one
-//! command then *publishes* it at the *target*, the path that is restored. If the target does not exist, the hidden
-//! directory is *renamed* to it. Otherwise the hidden directory is inside the target, and the two *exchange* entries.
+//! command then *publishes* it at the *target*, the path that is restored. For example, the target is `/app`:
+//!
+//! * If `/app` does not exist, the hidden directory is created in `/`, and later *renamed* to `/app`.
+//! * If `/app` exists, the hidden directory is created inside it, and the two later *exchange* their entries.
 //!
 //! Newer releases have special commands for restores, the [`RestoreStep`]s. The hidden directory is created with such a
 //! command, and a refusal shows that the restore must use ordinary commands instead.
@@ -90,8 +92,9 @@ impl Staging {
     fn headroom(&self) -> Headroom {
         let Plan { old_names, placement, space, .. } = &self.plan;
         let room_in = |allowance: Option<Allowance>| match allowance {
+            // The target has no old content, so the restore frees nothing.
             Some(Allowance { available, .. }) if old_names.is_empty() => available,
-            // The target's old content will be deleted, which may free the whole quota.
+            // The quota is not full. The target's old content will be deleted, which may free the whole quota.
             Some(Allowance { limit, available: 1.. }) => limit,
             // Either there is no quota, or the quota is full. The old content may exceed a full quota by any amount,
             // and a restored tree of the same size would be accepted. So no bound is known.
