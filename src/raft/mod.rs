@@ -2,9 +2,12 @@
 //!
 //! openraft decides what the Raft algorithm does. This crate gives it a log, a state machine and a network, and adds
 //! what Raft lacks: leases for reads, the admission of nodes, the handling of full disks, and the repair of damage.
-//! Other crates use a [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command and passes it to
-//! openraft. `storage` appends the entry, `transport` sends it to the followers, and `storage` applies it when it is
-//! committed.
+//!
+//! Other crates use a [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command with the time, and
+//! passes it to openraft. `storage` appends the entry, `transport` sends it to the followers, and `storage` applies it
+//! when it is committed.
+//!
+//! The file data in an entry is its *body*. A *witness* is a voter with a small disk, which frees old bodies.
 //!
 //! Each layer uses only itself and the layers with lower numbers.
 //!

@@ -11,11 +11,11 @@
 //! requests is also a report. On the leader, [`Leases::send_announcements`] tells the followers with a lease at once
 //! which entries are announced, because reads on those followers wait for the entries.
 //!
-//! To save messages, the follower's response to an append can *carry* a report ([`Leases::carried_report`]). So after
-//! new entries, the follower waits for such a response until the time `report_by`, and only then sends a separate
-//! request. A report is *delivered*, and is not repeated, once it was carried or the leader has answered it.
+//! A follower must respond to each append anyway, so that response can *carry* the report ([`Leases::carried_report`]).
+//! The follower sends a separate request only if the response is not ready soon enough.
 //!
-//! Both tasks keep their data in the *table* ([`LeaseTable`]), which arriving entries and readers change too.
+//! Both tasks keep their data in the *table* ([`LeaseTable`]). Arriving entries and readers change the table too. For
+//! example, `touches` in the table has the entries that have arrived, and the answers that they *touch*, or outdate.
 
 use super::table::{LeaseTable, NodeLease};
 use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases};
@@ -31,8 +31,8 @@ use tokio::time::{sleep, timeout};
 
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Each lease of this node has a number, its `run`. When a lease is returned, this is added to get the number of the
-/// next lease. Any value but 0 would do.
+/// Each lease of this node has a number, its `run`. After a lease is returned, the next lease gets a number that is
+/// higher by this step. Any value but 0 would do.
 const RUN_STEP: u64 = 1 << 32;
 
 /// What [`Leases::keep_lease`] does next.
@@ -161,11 +161,12 @@ impl Leases {
     /// The report that the response to an append carries, which saves a separate request. `None`: this node has no
     /// lease in the term of its last entry, or the cluster's format is too old for carried reports.
     ///
-    /// The report counts as delivered. If the response is lost, the leader's changes wait for the next renewal.
+    /// The report counts as *delivered*, which means that it is not repeated. If the response is lost, the leader's
+    /// changes wait for the next renewal.
     pub fn carried_report(&self) -> Option<LeaseRequest> {
         let mut table = self.table.lock();
         let now = Instant::now();
-        // The response to the append is being sent now, so no report needs to wait for it any longer.
+        // `report_by` holds a separate request back until this response, which is being sent now.
         table.report_by = None;
         let term = table.lease?.term;
         if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
@@ -204,7 +205,7 @@ impl Leases {
     }
 
     /// As leader: what to announce, and to whom. The nodes are marked as told, so the caller must tell them. `None`:
-    /// this node does not lead, or has announced no own entry.
+    /// this node does not lead, or has announced no entry of its own term.
     fn prepare_announcement(&self, own: NodeId) -> Option<Announcement> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut table = self.table.lock();
@@ -222,7 +223,8 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// Whether this node serves reads that are worth the cost of a lease, or has clients whose leases must lie within its own.
+    /// A lease delays changes, so this node keeps one only in two cases. Either the node serves reads that are worth
+    /// that cost. Or it has given leases to clients, which are valid only while the node has a lease itself.
     fn needs_lease(&self, now: Instant) -> bool {
         let has_readers = self.last_read.is_some_and(|last| now < last + IDLE_TIME) && !self.is_stopping;
         (has_readers && !self.cost.is_too_high()) || self.clients.any_has_lease(now)
