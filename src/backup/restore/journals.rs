@@ -41,6 +41,7 @@ pub enum JournalAge {
 impl JournalAge {
     fn includes(self, journal: &Attributes) -> bool {
         match self {
+            // Every real version is above 0.
             JournalAge::Any => journal.version > LogIndex(0),
             JournalAge::WrittenAfter(index) => journal.version > index,
         }

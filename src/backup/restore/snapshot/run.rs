@@ -37,6 +37,7 @@ impl Restore {
         let restored = match self.plan.take() {
             // Only the missing names were asked for, and none can come back.
             _ if count == 0 => Ok(()),
+            // Only a directory has a plan.
             Some(mut plan) => {
                 plan.is_forced = is_forced;
                 self.restore_directory(plan, observer, progress).await
@@ -58,8 +59,8 @@ impl Restore {
     async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
         // To save useless work, the upload can stop as soon as it exceeds a quota. But that check assumes that the
-        // uploaded tree becomes the whole content of the target, which is wrong if missing names are added to an
-        // existing target.
+        // uploaded tree becomes the whole content of the target. This holds if all names are restored, or if nothing
+        // was `found` at the target. It does not hold if missing names are added to an existing target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
         let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
@@ -88,6 +89,7 @@ impl Restore {
             match (self.live_link(source), first_names.get(&source.ino)) {
                 (Some(ino), _) => upload.link_to_live(path, ino, source.allocated).await?,
                 (None, Some(first)) => upload.link(path, first).await?,
+                // A new copy. A file shares the data of its source, so no bytes are copied.
                 (None, None) => upload.share(path.clone(), *source, node, metadata).await?,
             }
             if source.kind != FileKind::Directory && source.nlink > 1 {
