@@ -36,8 +36,8 @@ impl State {
 
     /// Check that no record about a session has outlasted the session.
     fn check_records_have_sessions(&self) -> Result<(), Broken> {
-        // The records are its chosen lifetime, its *courtesy* (the extra time for which the session of a silent mount
-        // lives on), and its registration as a mount.
+        // A session may have chosen a lifetime. The session of a mount may also have a registration, and a *courtesy*:
+        // a record of whether the session may outlive its lifetime while the mount is silent.
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
@@ -45,9 +45,9 @@ impl State {
         let stray = self.outages.mounts.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
 
-        // An *incident* records that an outage has hit a program. While the program still has the problem, usually
-        // because its mount has fenced it, the incident's session must exist. The incident of a restarted program may
-        // outlast its session.
+        // An *incident* records that an outage has hit a program. If the program was restarted, the incident may
+        // outlast its session. Otherwise the program still has the problem, usually because its mount has fenced it,
+        // and the session must exist.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
@@ -70,10 +70,13 @@ impl State {
         ensure("I7", self.orphans.iter().eq(holders.iter()), || "wrong number of holders of an orphan".into())
     }
 
-    /// Check the records of write-behind. A session has a queue with reserved inode numbers, and perhaps a delegation.
-    /// A delegation reserves inodes for the session, which has then *borrowed* them. The delegation has a record,
-    /// called a *share*, for each borrowed inode, and for each directory above those. Several sessions may have a share
-    /// in such a directory, but only one session may have borrowed an inode.
+    /// Check the records of write-behind:
+    ///
+    /// * A *queue* belongs to a session, and has the inode numbers that are reserved for the session's new inodes.
+    /// * A *delegation* belongs to a session with a queue. It lets the session change some inodes without asking the
+    ///   cluster. These inodes are *borrowed*, each by only one session.
+    /// * A *share* marks an inode that a delegation involves: a borrowed inode, or a directory above one. Several
+    ///   sessions may have a share in such a directory.
     pub(super) fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
         let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();

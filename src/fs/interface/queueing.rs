@@ -18,11 +18,12 @@ pub(crate) struct Queueing<'a> {
     /// client.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// The command is not queued if a directory above its inodes has a quota, because the quota might refuse it.
+    /// The command may charge more to a quota than the delegation has reserved. Such a command is not queued if a
+    /// directory above its inodes has a quota.
     ///
-    /// A queued command must not fail. So a delegation reserves a part of each such quota, enough for the data that a
-    /// queue carries. But a link, a move to another directory, or an `Allocate` carries no data, and can still charge
-    /// any number of bytes to a quota.
+    /// A quota must never refuse a queued command. So a delegation reserves a part of each such quota, enough for the
+    /// data that a queue carries. But a link, a move to another directory, or an `Allocate` carries no data, and can
+    /// still charge any number of bytes.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
@@ -52,10 +53,10 @@ pub(crate) enum Exception<'a> {
     Directory(&'a Location),
     /// A link is not queued if this file would get more names than a delegated file may have.
     ManyNames(Ino),
-    /// A client whose certificate is limited to one directory does not queue the creation of a file without a name,
-    /// because it could not read that file later. Such a file has no path that shows it to be within the directory. So
-    /// a node allows access only if the node has seen the client use the file, and a queued creation does not count as
-    /// a use.
+    /// The creation of a file without a name is not queued if the client's certificate is limited to one directory.
+    ///
+    /// The client could not read that file later. The file has no path to show that it lies within the directory, so a
+    /// node allows access only after it has seen the client use the file. The node does not see a queued creation.
     ScopedCertificate,
 }
 

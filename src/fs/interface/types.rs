@@ -27,8 +27,8 @@ pub(crate) const UPDATES_FORMAT: u32 = 15;
 /// From this format on, an idle cluster writes fewer entries: idle mounts may renew their sessions less often, and the
 /// leader may propose fewer ticks.
 pub(crate) const IDLE_FORMAT: u32 = 15;
-/// From this format on, a folder for temporary files can have the word `unchanged`, with which each change of a file
-/// renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.
+/// From this format on, a folder for temporary files can have a setting such as `1h unchanged`: each change of a file
+/// then renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;

@@ -66,14 +66,15 @@ impl State {
     /// Whether the filter selects an *orphan*, a deleted inode that the state still keeps. That depends on the place at
     /// which the orphan had its last name.
     fn is_selected(&self, orphan: Ino, filter: &DeletedFilesFilter) -> bool {
-        // The orphan, the deleted directories above it, and the first directory that still exists.
+        // The orphan, the deleted directories above it, and the first directory that still exists. For example, after
+        // `rm -r /srv/app`, the chain of `/srv/app/log` is `log`, `app`, `srv`.
         let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
         // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
-        // `directories_in` selects all deleted directories of one parent, with their files, but no file that was
-        // deleted directly in that parent. For example, a restore of the deleted `/srv/app` gives `/srv` here, because
-        // the state no longer knows which deleted directory was called `app`.
+        // `directories_in` selects the deleted directories of one parent, with their files. With `/srv`, it selects
+        // `app` and `log`, but no file that was deleted directly in `/srv`. The filter cannot select `app` alone,
+        // because the state forgets the name of a deleted directory.
         let is_below_deleted_directory = topmost_deleted != orphan;
         let topmost_is_directory = is_below_deleted_directory || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {

@@ -1,9 +1,13 @@
 //! What a node must know about each kind of command to check it against a scoped certificate.
 //!
-//! A scoped certificate restricts its client to reading ([`only_reads`]), to one directory, or both. For example,
-//! `SetQuota` names one inode, which must lie within the directory of the certificate ([`inodes_of`]). But the client
-//! must not send it for that directory itself, or it could raise its own quota ([`needs_the_whole_tree`]). The matches
-//! of these two functions are exhaustive, so a new command needs a decision in each.
+//! A scoped certificate restricts its client to reading ([`only_reads`]), to one directory, or both. The command of a
+//! client that is restricted to a directory must pass two checks:
+//!
+//! * Its inodes must lie within that directory ([`inodes_of`]).
+//! * It must not be reserved for clients of the whole tree ([`needs_the_whole_tree`]). For example, `SetQuota` on the
+//!   client's own directory is reserved, or the client could raise its own quota.
+//!
+//! Both checks match exhaustively, so a new command needs a decision in each.
 
 use crate::interface::description::Senders;
 use crate::{Command, Ino, LockMode, Request, RestoreStep};
@@ -13,8 +17,8 @@ pub fn only_reads(request: &Request) -> bool {
     request.command.describe().senders == Senders::Readers
 }
 
-/// Whether a client with a scoped certificate must not send the command, although all its inodes are inside.
-/// [`Ino::ROOT`] stands for the client's directory.
+/// Whether a client that is restricted to a directory must not send the command, even if all its inodes lie within that
+/// directory. In `command`, [`Ino::ROOT`] stands for the client's directory.
 pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
         // A snapshot always covers the whole tree.
