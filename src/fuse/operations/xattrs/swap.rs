@@ -3,8 +3,11 @@
 //! In a *swap*, a program sets `user.keelfs.cas` to the version that it expects the file to have, and a new content. If
 //! the file has another version by then, the swap has *lost*, and fails with `EBUSY`.
 //!
-//! A content that is too large for one attribute arrives in *parts*, which the mount collects before the swap. If the
-//! content is also too large for one log entry, the mount uploads it in *pieces*, and then swaps them in at once.
+//! A large content is *staged* before the swap, in up to two places:
+//!
+//! * If it is too large for one attribute, the program passes it in *parts*, which the mount collects in memory.
+//! * If it is also too large for one log entry, the mount uploads it to the cluster in *pieces*, and then swaps them in
+//!   at once.
 
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::files::staged::ContentKey;
@@ -24,8 +27,8 @@ impl Call {
     /// expected one proves the loss. A lower version proves nothing: a write that write-behind has queued gets its
     /// version only in the cluster, so the mount may show too low a version after such a write.
     pub(super) async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
-        // The expected version 0 means "only if the file does not exist", but a file whose attribute is being set does
-        // exist. The state machine refuses that with `EEXIST`. `EBUSY` would tell the program to try again.
+        // The expected version 0 means "only if the file does not exist". This file does exist, so leave the swap to
+        // the state machine, which refuses it with `EEXIST`. The check below would give `EBUSY`, and so invite a retry.
         if expected == LogIndex(0) {
             return Ok(());
         }
