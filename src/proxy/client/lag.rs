@@ -1,19 +1,17 @@
 //! Notices that the node in use lags behind the leader, and finds another node.
 //!
 //! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when
-//! a read takes long, the client tests its node with a linearizable query. If that query is slow too, the client sends
-//! the same test to all nodes. If the node in use fails its original test, the first node that has passed is the
-//! *substitute*.
+//! a read takes long, the client looks for a *substitute*:
+//!
+//! 1. It tests its node with a linearizable query. If the node answers in time, the client stays.
+//! 2. If the answer is slow, the client meanwhile sends the same test to all nodes.
+//! 3. If the test of step 1 fails, the first node that has passed in step 2 is the substitute.
 //!
 //! An ordinary client then uses the substitute for all requests. But a client inside the process of a node never leaves
 //! that node. It sends only its reads to the substitute, and only for some time. That is called a *detour*.
 //!
-//! In two cases, a client keeps waiting for a lagging node:
-//!
-//! * No other node passes the test, for example because the client reaches only one node, through a tunnel.
-//! * The client's certificate is scoped to a directory. At another node, such a client would lose access to the deleted
-//!   files that it still has open. A node checks the scope by a file's path, and a deleted file has none. Only the node
-//!   in use remembers that the client has used the file (`server/scoped/orphans.rs`).
+//! Without a substitute, the client keeps waiting for its node. For example, it may reach only that node, through a
+//! tunnel. A client whose certificate is scoped to a directory never looks for a substitute.
 
 use super::parts::Substitute;
 use super::{Client, Route};
@@ -45,6 +43,9 @@ impl Client {
     /// substitute.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
+        // At another node, a scoped client would lose access to the deleted files that it still has open. A node checks
+        // the scope by a file's path, and a deleted file has none. Only the node in use remembers that the client has
+        // used the file (`server/scoped/orphans.rs`).
         let is_scoped_to_directory = self.scope() != b"/";
         if is_scoped_to_directory {
             return pending().await;
