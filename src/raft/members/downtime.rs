@@ -1,27 +1,21 @@
-//! Lets a new leader count the time during which the cluster had no leader, so that files still expire on time. That
-//! *downtime* lasts from the last entry of one leader to the first entry of the next, and is counted only if it is
-//! longer than a failover.
+//! Lets a new leader count the *downtime*, the time without a leader, so that files still expire on time.
 //!
-//! Only leaders advance [cluster time](crate::base::clock), and a new leader continues from the *stamp*, the cluster
-//! time, of the last entry. So the time since that entry would be lost. For example, a file is to expire in ten
-//! minutes, and the power fails for an hour. The file should expire when the cluster starts again, and not ten minutes
-//! later. An idle cluster has the same problem when its leader fails, because its last entry may be old.
+//! For example, a file is to expire in ten minutes, and the power fails for an hour. The file should expire when the
+//! cluster starts again, and not ten minutes later. But only leaders advance [cluster time](crate::base::clock). A new
+//! leader knows only the *stamp* of the last entry: the cluster time at which that entry was proposed. The time since
+//! then would be lost. An idle cluster has the same problem when its leader fails, because its last entry may be old.
 //!
-//! So each node remembers the last stamp that it has seen, and when it saw that stamp. It also writes both to disk as
-//! its *record*, for use after a restart. The stamp plus the time since then is the node's *estimate* of what the
-//! cluster time would be now. Before a leader stamps its first entry, it asks the voters for their estimates, and
-//! continues from the latest time that a majority confirms: of the estimates 10, 20 and 30, that is 20. Nothing expires
-//! early as long as fewer than a majority of the clocks are wrong. If the leader has itself seen a stamp within
-//! [`DOWNTIME_MIN`], little time can be lost, and it does not ask.
+//! So the nodes measure the time since the last entry:
 //!
-//! An estimate is valid for one term only. Within a term, cluster time passes like real time, but between two terms it
-//! may have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. An estimate from a stamp of
-//! term 4 is then 2 s ahead, and the deadlines that were set in term 5 would pass 2 s early. So the leader names the
-//! term of the last stamp that it has applied, and only nodes whose stamp is of that term answer. Cost: records are
-//! written once a second. If all nodes stop within a second after an election, no node may have a record of the new
-//! term yet. Then nobody answers, and the downtime is not counted.
+//! 1. Each node remembers the last stamp that it has seen, and when it saw that stamp. Once a second, it writes both to
+//!    disk as its *record*, for use after a restart.
+//! 2. The stamp plus the time since then is the node's *estimate* of the present cluster time.
+//! 3. Before a new leader stamps its first entry, it asks the voters for their estimates. It continues from the latest
+//!    time that a majority confirms: of the estimates 10, 20 and 30, that is 20. So nothing expires early unless a
+//!    majority of the clocks is wrong.
 //!
-//! Nodes of an older release refuse the question, which counts as no answer.
+//! A leader does not ask if it has itself seen a stamp within [`DOWNTIME_MIN`]. That was only a failover, which loses
+//! little time. Nodes of an older release refuse the question, which counts as no answer.
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::clock::wall;
@@ -184,8 +178,15 @@ impl Downtime {
         Some((record, mode))
     }
 
-    /// What the cluster time would be now if it had kept advancing since the last stamp that this node has seen.
-    /// `None`: this node has seen no stamp, or its last one is not of `term`.
+    /// This node's estimate of the present cluster time. `term` is the term of the last stamp that the leader has
+    /// applied. `None`: this node has seen no stamp, or its last one is not of `term`.
+    ///
+    /// The terms must match, because cluster time passes like real time only within a term. Suppose that it stood still
+    /// for 2 s between the terms 4 and 5. An estimate from a stamp of term 4 is then 2 s ahead, and the deadlines that
+    /// were set in term 5 would pass 2 s early.
+    ///
+    /// Cost: if all nodes stop within a second after an election, no node may have a record of the new term yet. Then
+    /// no node has an estimate, and the downtime is not counted.
     pub fn time_now(&self, term: u64) -> Option<ClusterTime> {
         self.seen.lock().filter(|seen| seen.term == term).map(SeenStamp::now)
     }

@@ -92,9 +92,9 @@ async fn free(parts: &Parts) -> io::Result<u64> {
         dead.clear();
     }
 
-    // Wait until no Raft snapshot is being installed: an install holds this lock from its beginning. During an install,
-    // no body may be freed, because the install fetches only the bodies that the log lacks. And `needs_body` would
-    // judge by a state that is about to be replaced.
+    // The install of a Raft snapshot holds this lock from its beginning, and no body may be freed meanwhile. An install
+    // does not fetch the bodies that the log has, and so relies on them to stay. Also, `needs_body` would judge by a
+    // state that the install is about to replace.
     let space = parts.space.clone().lock_owned().await;
     // First free the dead bodies that this node's own, older state does not need either.
     let (needed_here, unneeded): (Vec<u64>, Vec<u64>) =
@@ -122,8 +122,8 @@ async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
     let fetched_bytes = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
     let lacking_bytes = needed_bytes.saturating_sub(fetched_bytes);
 
-    // The log sets a reserve of disk space aside for a full disk. `all` is the free space with the whole reserve, and
-    // `with_reserve` is the free space with the part of the reserve that bodies may use.
+    // The log sets a reserve of disk space aside for a full disk. `all` counts the whole reserve as free space.
+    // `with_reserve` counts only the part of the reserve that bodies may use.
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
     // Free space counts only in whole segments, so freeing a few bodies may gain nothing.
     let gains_space = space_after.all > log.free_space().all;

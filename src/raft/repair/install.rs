@@ -21,20 +21,8 @@
 //! [dead bodies](super::dead_bodies), to which no file refers in the leader's state, and the next transfer gets
 //! further.
 //!
-//! The bodies of entries that this node has applied are never fetched, even if they are missing and the Raft snapshot
-//! refers to them. Otherwise the cluster could deadlock:
-//!
-//! 1. Entry 90 deletes a file whose body this node has. This node is too full to catch up, learns from the leader that
-//!    the body is dead, and frees it.
-//! 2. The power fails before the leader has recorded durably that entry 90 is committed. The leader restarts with a
-//!    state before entry 90, and sends a Raft snapshot in which the file still exists.
-//! 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness, a voter that keeps few
-//!    bodies. So the install fails.
-//! 4. The leader would call the body dead again after applying entry 90. But first it must commit an entry, and its
-//!    majority may need this node, which still waits for the body.
-//!
-//! The body of an applied entry may also be missing because of damage. Reads and the scrub, the periodic check of
-//! stored data, repair that, as they do without a transfer.
+//! The follower fetches only the bodies of entries that it has not applied. A missing body of an applied entry does not
+//! fail the install; the function `install` explains why.
 //!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but keeps the bodies that have arrived.
@@ -215,6 +203,21 @@ async fn follow(raft: &Raft, leader: Vote) -> io::Result<Vote> {
 /// Do all steps of one transfer. Returns this node's vote afterwards.
 ///
 /// Everything that can fail must fail before openraft begins the install, because a failure after that ends the node.
+///
+/// The bodies of entries that this node has applied are never fetched, even if they are missing and the Raft snapshot
+/// refers to them. Otherwise the cluster could deadlock:
+///
+/// 1. Entry 90 deletes a file whose body this node has. This node is too full to catch up, learns from the leader that
+///    the body is dead, and frees it.
+/// 2. The power fails before the leader has recorded durably that entry 90 is committed. The leader restarts with a
+///    state before entry 90, and sends a Raft snapshot in which the file still exists.
+/// 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness, a voter that keeps few
+///    bodies. So the install fails.
+/// 4. The leader would call the body dead again after applying entry 90. But first it must commit an entry, and its
+///    majority may need this node, which still waits for the body.
+///
+/// The body of an applied entry may also be missing because of damage. Reads and the scrub, the periodic check of
+/// stored data, repair that, as they do without a transfer.
 async fn install(
     raft: &Raft,
     parts: &Parts,
@@ -233,10 +236,10 @@ async fn install(
     // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
     let first_unapplied = LogIndex(parts.published.applied().0 + 1);
-    // For entries that are not applied here, fetch the body even if the log has an entry with a body at that index.
-    // Such an entry may be uncommitted, and the install may truncate it with its body. The range has no end, because
-    // the same holds for entries that a leader appends meanwhile. A fetched body is stored apart from any entry, and
-    // survives a truncation.
+    // An entry that is not applied here may be uncommitted, and the install may truncate it with its body. So from
+    // `first_unapplied` on, fetch a body even if the log has an entry with a body at that index. A fetched body is
+    // stored apart from any entry, and survives a truncation. The range has no end, so that it also covers the entries
+    // that a leader appends meanwhile.
     let maybe_uncommitted = first_unapplied.0..u64::MAX;
     // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
@@ -248,8 +251,7 @@ async fn install(
     let reported_dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // `may_lack` lists the bodies whose absence must not fail the install: the dead ones, and those of applied entries
-    // (see the first comment of this file).
+    // `may_lack` lists the bodies whose absence must not fail the install: the dead ones, and those of applied entries.
     let mut may_lack = reported_dead;
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {

@@ -5,8 +5,8 @@
 //! does, so the stream is polled late:
 //!
 //! * A new commit index waits for the next entries. For example, the request with entry 43 also says that entry 42 is
-//!   committed. That halves the messages of a change. Followers with a lease cannot wait, and get the commit index at
-//!   once in a separate message ([`leases`](crate::leases)).
+//!   committed. That halves the messages of a change. Followers with a *lease*, which answer reads by themselves,
+//!   cannot wait. They get the commit index at once in a separate message ([`leases`](crate::leases)).
 //! * While a small request has no response, the next entries are *gathered*: they wait, and then share one request.
 //!
 //! Requests are sent in order, and their results reach openraft in the same order.
@@ -22,10 +22,10 @@ use tokio::time::timeout;
 
 /// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
 ///
-/// The limit is high so that a follower's slow disk does not delay all changes. A follower with a lease answers reads
-/// by itself, so no change is visible before that follower has reported that it has *heard* the entry. It sends that
-/// report soon after it has received the entry, but responds to the request only after its disk has synced. With a low
-/// limit, the missing responses would keep further entries from being sent, and so from being heard.
+/// The limit is high so that a follower's slow disk does not delay all changes. A change becomes visible only after
+/// each follower with a lease has reported that it has received the entry. That report does not wait for the follower's
+/// disk, but the response to the request does. With a low limit, the missing responses would hold back further entries,
+/// and with them the reports.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
@@ -70,8 +70,8 @@ struct Pacer<S> {
     /// The last index of this node's log.
     appended: watch::Receiver<u64>,
     in_flight: watch::Receiver<InFlight>,
-    /// The previous request, if it had entries. A new commit index will follow for these entries, and should wait for
-    /// further entries that can carry it. `None`: no such commit index is expected, and the next poll is not put off.
+    /// The previous request, if it had entries. The next poll is then delayed, so that the commit index of these
+    /// entries can share a request with further entries.
     previous: Option<LastRequest>,
 }
 

@@ -7,12 +7,12 @@
 //! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
 //! 4. waits until the entry is applied, and returns the state machine's outcome.
 //!
-//! Step 2 keeps a delayed request from taking effect long after it was sent. Each attempt carries the newest cluster
-//! time that its client knows. The attempt is *late* if that time is too old, or precedes the last *barrier*: a moment
-//! at which some client lost a lock while its changes may still have been in flight ([`crate::base::barrier`]).
+//! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this *attempt*
+//! has failed, and the client may try again.
 //!
-//! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
-//! has failed, and the client may try again. A proposal is valid only in the term in which it was stamped.
+//! A delayed attempt must not take effect long after it was sent. So each attempt carries the newest cluster time that
+//! its client knows. The attempt is *late* if that time is too old, or precedes the last *barrier*. A barrier is a
+//! moment at which a client lost a lock while its changes may still have been in flight ([`crate::base::barrier`]).
 //!
 //! The public methods return boxed futures, and the large ones are `#[inline(never)]`. Otherwise each crate that awaits
 //! them would compile them again.
@@ -128,6 +128,7 @@ impl Replica {
             // clock, first advance the state's time with an entry, a *tick*.
             self.tick_if_late(leader, client_time).await?;
         }
+        // A client repeats a late attempt without the body, which this leader has kept.
         if client_time.is_some() && omits_body(&request, &body) {
             let Some(kept) = self.late_bodies.remove(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
@@ -153,7 +154,7 @@ impl Replica {
         let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
         let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
 
-        // A new term may have begun during the wait for the permit, and the stamp must belong to the current term.
+        // A proposal is valid only in the term in which it is stamped, and a new term may have begun during the wait.
         let leader = self.leading()?;
         // A command of a newer format than the cluster's must not enter the log: older releases could not apply it.
         if request.command.format() > self.parts.published.state().format() {
@@ -165,6 +166,7 @@ impl Replica {
             // This node still leads, but the error makes the client look for a leader, and try again.
             Space::LeaderFull => return Err(TryError::NotLeader { leader: None }),
         }
+        // The first proposal of a term sets the clock from which the stamps come.
         self.start_clock_once(leader).await?;
         if let Some(client_time) = client_time {
             let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), client_time);

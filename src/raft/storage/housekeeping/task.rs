@@ -40,9 +40,9 @@ pub(super) struct LastRounds {
     /// Since when a snapshot has been due, if one is. With a large state, each node waits for its own slot of time to
     /// write a snapshot, so that the nodes are not all slowed down at once.
     pub(super) due_since: Option<Instant>,
-    /// Saves a repeated read from the disk. A leader needs a new snapshot if the old one lacks its current address, and
-    /// reads the snapshot's metadata to check that ([`Housekeeping::leads_with_stale_snapshot`]). This is the last pair
-    /// of a snapshot and a membership that has passed the check.
+    /// The last snapshot and membership that were found to have the same address for this node. A leader needs a new
+    /// snapshot if the addresses differ ([`Housekeeping::leads_with_stale_snapshot`]). The comparison reads the disk,
+    /// so it is not repeated for this pair.
     pub(super) same_address: Option<ComparedIndexes>,
     /// The disk was full at the last check.
     pub(super) is_full: bool,
@@ -89,8 +89,8 @@ pub(super) struct LastReclaim {
     pub(super) at: Instant,
     /// The index of the state that told which bodies are needed.
     pub(super) applied: LogIndex,
-    /// No body below this index was needed. This is 0, except on a *witness*: a node that frees all bodies up to the
-    /// index to which enough other nodes have them.
+    /// No body below this index was needed. This is 0, except on a *witness*: a voter that keeps a body only until
+    /// enough other nodes have it.
     pub(super) first_needed: LogIndex,
     pub(super) took: Duration,
     pub(super) work_left: WorkLeft,
