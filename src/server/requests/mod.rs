@@ -10,9 +10,9 @@
 //! * `wait_ms`: how long the client waits for the response.
 //! * `client_time`: the newest cluster time that the client of a command knows. The leader refuses the command as
 //!   *late* if that time is too old. `None`: the request carries no time.
-//! * `holder`: the session of a reading client that has borrowed inodes for write-behind. A read normally waits until
-//!   borrowed inodes are returned, but not for those of this session. For other clients the value is session 0, which
-//!   here and elsewhere means "no session".
+//! * `holder`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
+//!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
+//!   Other clients have the session 0, which here and elsewhere means "no session".
 //!
 //! This file has the decoding and the `match`. `parts` defines the [`Server`], and `waiting` limits how long a request
 //! waits. The handlers are in `commands`, `reads`, `watches`, `sessions` and `admin`.

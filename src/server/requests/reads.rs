@@ -9,9 +9,12 @@
 //! A node that lags, or has lost the leader, fails a read of the current state early, so that the client tries another
 //! node (`shorten_if_lagging`, `unless_leaderless`).
 //!
-//! `wait_ms` is how long the client waits. A read normally waits until mounts with write-behind have returned the
-//! inodes that are delegated to them. `holder` is the reader's own session if it has such a delegation, for which the
-//! read must not wait. Otherwise `holder` is 0.
+//! Many handlers get these values:
+//!
+//! * `wait_ms`: how long the client waits for the response.
+//! * `holder`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
+//!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
+//!   Other clients have the session 0.
 
 use super::parts::{Server, respond};
 use super::waiting::within;
