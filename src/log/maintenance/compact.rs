@@ -1,11 +1,12 @@
 //! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
 //!
 //! The log consists of files, the *segments*, and a *body* is the file data in a log entry. A body is *live* while it
-//! is in use, and *dead* afterwards. The space of a large dead body is released in place, by a hole. Small dead bodies
-//! keep their blocks as long as anything in their segment is live. For example, a segment of 64 MiB holds thousands of
-//! small files, and all but one are deleted. Compaction reads and verifies the live bodies of such a segment, and
-//! appends them to the log as *imports*: records with a body but no entry. The log's index in memory then points to the
-//! new copies. When these are durable, the old segment is removed.
+//! is in use, and *dead* afterwards. A large dead body is freed in place, by punching a hole. Small dead bodies keep
+//! their blocks as long as anything in their segment is live.
+//!
+//! For example, a segment of 64 MiB holds thousands of small files, and all but one are deleted. Compaction reads and
+//! verifies the live bodies of such a segment, and appends them to the log as *imports*: records with a body but no
+//! entry. The log's index in memory then points to the new copies. When these are durable, the old segment is removed.
 //!
 //! Only *unused* segments are compacted: those that hold no entry of the Raft log any more.
 //!
@@ -43,9 +44,10 @@ const GAIN_DIVISOR: u64 = 256;
 const NEARLY_FULL_SEGMENTS: u64 = 2;
 /// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
 const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
-/// On a nearly full disk, that dead eighth must also amount to this many bytes, which matters for small segments. Each
-/// segment ends with empty space, where the next record did not fit. That space counts as dead, but compaction cannot
-/// gain it, because new segments end in the same way. It is at most about one largest body, well below this limit.
+/// On a nearly full disk, that dead eighth must also amount to this many bytes, which matters for small segments.
+///
+/// Each segment ends with empty space, where the next record did not fit: up to about one largest body. That space
+/// counts as dead, but compaction cannot gain it, because new segments end in the same way. This limit is above it.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
@@ -102,7 +104,7 @@ impl Log {
             }
 
             // On a full disk, the next candidate may need the space of the emptied segment, so remove that segment now.
-            // Its file can be reused for the reserve only if nothing else refers to the segment, hence the `drop`.
+            // Drop it first: its file can join the log's reserve of empty segments only if nothing else refers to it.
             drop(segment);
             let is_disk_full = self.shared.free_space().free == 0;
             if is_disk_full {
@@ -143,21 +145,20 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 impl Shared {
     /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
     ///
-    /// The log has a reserve of a few empty segments for a full disk. The last of them is the *last resort*, also after
-    /// the writer has begun to fill it. Compaction must not use up the last resort, because the node needs that space
-    /// to store its votes. Nor is compaction sure to win the space back: a compacted segment with holes frees fewer
-    /// bytes than a new segment needs.
+    /// The log keeps a reserve of empty segments for a full disk. The last of them is the *last resort*, in which the
+    /// node must still be able to store its votes. So compaction may take only a part of the last resort. It cannot
+    /// count on winning that space back: a compacted segment with holes frees fewer bytes than a new segment needs.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;
         let active_free_bytes = self.memory.lock().active_free_bytes;
         let needed = live_bytes + live_bytes / 4;
 
-        // `with_reserve` is all space for entries except for the last resort.
+        // The plain case. `with_reserve` is all space for entries except for the last resort.
         let avoids_last_resort = needed <= space.with_reserve;
-        // The segment to which the writer appends may be the last resort, so a quarter of it must stay free.
+        // The writer may already be appending to the last resort. A quarter of that *active* segment must stay free.
         let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
-        // `all` includes the last resort. While that is still empty, compaction may take a quarter of it.
+        // The last resort may still be empty; `all` includes it. Compaction may then take a quarter of it.
         let takes_little_of_last_resort = needed <= segment_bytes / 4 && space.all >= segment_bytes;
         avoids_last_resort || fits_well_in_active_segment || takes_little_of_last_resort
     }

@@ -1,35 +1,30 @@
 //! Recovery: opens a log, also after a crash, and separates torn writes from corruption.
 //!
-//! A record with a wrong checksum can mean two things. A power failure may have interrupted its write: such a *torn
-//! write* was never acknowledged, and can be dropped. Or the disk has damaged the record later: that is *corruption* of
-//! data that the node has promised to keep. For example, entry 42 does not verify. If a later record says that the
-//! segment was synced beyond entry 42, it is corruption. Otherwise it is a torn write.
+//! The log is a series of files, the *segments*. Recovery reads them, oldest first, to find where each entry is stored.
+//! All segments but the last are *sealed*: they were completely durable before the next one was created. Of a sealed
+//! segment, recovery reads only the Seal record: a table of contents with a *row* for each entry.
 //!
-//! The log is a series of files, the *segments*. All but the last are *sealed*: they were completely durable before the
-//! next one was created. A sealed segment ends with a table of contents, the Seal record, which has a *row* for each
-//! entry. Recovery reads only that record.
+//! In the last segment, recovery reads the headers of all records. A wrong checksum there can mean two things:
 //!
-//! In the last segment, recovery reads the headers of all records. Each header says how far the segment was synced when
-//! that record was written. The largest of these offsets is the *proven offset*: the segment was certainly durable up
-//! to there.
+//! * A *torn write*: a power failure has interrupted the write. The record was never acknowledged, so recovery cuts it
+//!   off, keeps a copy, and logs a warning.
+//! * *Corruption*: the disk has damaged the record later. The node has promised to keep that data, so nothing is cut
+//!   off. Lost entries must be covered by a Raft snapshot, or fetched from other nodes. Otherwise the node does not
+//!   start.
 //!
-//! * After the proven offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and
-//!   logs a warning.
-//! * Before the proven offset, damage is corruption, and nothing is cut off. If the damage hides records, the node
-//!   starts only if all of these hold:
-//!   * A valid Raft snapshot covers the missing entries, or other nodes supply them.
-//!   * No record of a vote, or of the removal of entries, is lost with them.
-//!   * It is known how many entries are missing. Usually the index of a later entry shows that. If no entry follows the
-//!     damage, recovery fetches the next committed entries from other nodes. Their records must fill the damaged range
-//!     exactly.
+//! To tell the two apart, each header says how far the segment was synced when the record was written. For example,
+//! entry 42 does not verify. If a later record says that the segment was synced beyond entry 42, the damage is
+//! corruption. Otherwise it is a torn write.
 //!
-//! Data that the disk cannot read counts as damaged, with one difference: if the log ends in an unreadable part,
-//! nothing is cut off and the node does not start. That part may have held acknowledged records, and also the later
-//! headers that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
+//! The node also refuses to start if damage may hide what nothing can replace:
 //!
-//! Recovery writes the intact records after the proven offset again, and then syncs them. They may exist only in the
-//! page cache, but the node will treat them as durable. A sync alone would not be enough: if the previous process ended
-//! because a sync failed, the kernel has marked the pages clean, and another sync would succeed without writing them.
+//! * A vote, or the record of a removal of entries.
+//! * An unknown number of entries at the end of the log. Entries from other nodes can replace these only by filling the
+//!   damaged range exactly.
+//! * An end of the log that the disk cannot read. That part may have held acknowledged records, and also the headers
+//!   that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
+//!
+//! `tail.rs` recovers the last segment, `cut.rs` makes the writes for that, and `replay.rs` fills in lost entries.
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
 //! to separate crashes from corruption.
@@ -139,7 +134,7 @@ fn reopen(
     last: u32,
     fetch: &FetchEntries,
 ) -> Result<(Memory, Tail), StorageError> {
-    // `replay` rebuilds the positions of all entries and bodies from the rows of each segment, oldest first.
+    // `replay` rebuilds the positions of all entries and their bodies (file data) from the rows of each segment.
     let mut replay = Replay::default();
     let mut segments = BTreeMap::new();
     for sequence in sealed {
@@ -155,14 +150,13 @@ fn reopen(
         segments.insert(*sequence, segment);
     }
 
-    // If the last entries of the log were corrupt, `fetched` has their copies from other nodes. `tail.recorded` has the
-    // vote, and the last purged, committed and appended entry.
+    // If the last entries of the log were corrupt, `fetched` has their copies from other nodes.
     let last_segment = open_segment(disk, last)?;
     let (mut tail, mut fetched) = open_tail(disk, last_segment, &mut replay, fetch)?;
     segments.insert(last, tail.segment.clone());
 
-    // Each entry that is still missing must come from another node, or be covered by a Raft snapshot. In the latter
-    // case the log is purged up to that snapshot: its last entry becomes the new *purge point*.
+    // Entries may still be missing. Fetch those that no Raft snapshot covers. For the others, purge the log up to the
+    // snapshot, whose last entry becomes the new *purge point*. `tail.recorded` says where the log begins and ends.
     fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
     let new_purge_point = replay.purge_missing(disk, &mut tail.recorded)?;
     let index = replay.into_index(&tail.recorded);
@@ -173,9 +167,8 @@ fn reopen(
         memory.repair(entry);
     }
     memory.vote = tail.recorded.vote.clone();
+    // The recorded commit may be ahead of the entries that have survived, so limit it to the last durable entry.
     memory.committed = tail.recorded.committed;
-    // The recorded commit may be ahead of the entries that have survived. So lower the value that was just set to the
-    // last durable entry, if that entry is earlier.
     memory.committed = memory.durable_committed();
     if let Some(upto) = new_purge_point {
         memory.push(Job::Purge { upto });
