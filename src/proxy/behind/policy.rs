@@ -1,23 +1,26 @@
 //! Decides when write-behind is worthwhile for a client, and for which inodes. This affects only the speed, not the
 //! results.
 //!
-//! A client can queue a change only after it has *borrowed* the inodes, which means that a log entry, the *grant*, has
-//! delegated them to it. Otherwise the change is *synchronous*: it waits for the cluster. If another client needs a
-//! borrowed inode, it *recalls* the delegation, and waits until the queue is sent and the inodes are returned.
+//! Normally a change is *synchronous*: it waits for the cluster. With write-behind, the client queues the change
+//! instead. For that, the client must first *borrow* the inodes: a log entry, the *grant*, delegates them to it. If
+//! another client needs a borrowed inode, it *recalls* the delegation, and waits until the queue is sent and the inodes
+//! are returned.
 //!
 //! A grant costs a round of replication, makes other clients wait, and puts the queued changes at risk of a loss. So a
-//! client borrows only if all of this holds:
+//! client borrows only if it is likely to gain:
 //!
-//! * The client makes changes in quick succession, which this file calls *busy*. The measure for that is its *credit*:
-//!   each change earns 50 ms of credit, and the time between two changes uses credit up. For example, a logger that
-//!   writes every 20 ms gains 30 ms with each line, and is soon busy. A logger that writes every 200 ms never is.
+//! * The client is *busy*: it makes changes in quick succession. Each change earns 50 ms of *credit*, the time between
+//!   two changes uses credit up, and enough credit makes the client busy. For example, a logger that writes every 20 ms
+//!   gains 30 ms with each line, and is soon busy. A logger that writes every 200 ms never is.
 //! * Its last few changes in a row, the *streak*, could all have been queued.
-//! * No other client has needed the inodes recently. An inode that was recalled or not granted is *paused* for a while.
-//! * The client is not *suspended*: after a recall, it borrows nothing at all for a moment.
 //!
-//! The first two conditions are waived for a short [burst](super::bursts) of changes, if borrowing would have saved
-//! time in the previous burst at the same inode. A burst is *spoiled*, and does not count as saving time, if it has a
-//! sync or a command that cannot be queued, or if another client recalls the delegation.
+//! A short [burst](super::bursts) of changes needs neither, if a grant would have saved time in the previous burst at
+//! the same inode.
+//!
+//! In both cases, the client gives way to other clients:
+//!
+//! * An inode that was recalled or not granted is *paused*: it is not borrowed for a while.
+//! * After a recall, the client is *suspended*: it borrows nothing at all for a moment.
 
 use super::bursts::Bursts;
 use keelfs_base::limits::GRANT_INODES_MAX;
@@ -93,13 +96,13 @@ pub enum Decision {
     StaySynchronous(Reason),
 }
 
-/// How much of the tree is in the way of the client that has caused a recall.
+/// What a client that has caused a recall needs.
 #[derive(Clone, Copy)]
 pub enum Conflict {
-    /// Only what is borrowed now.
+    /// Only inodes that are borrowed now.
     BorrowedInodes,
-    /// Everything below a directory that is above the borrowed inodes, and that the other client wants to rename, for
-    /// example. Any new grant below that directory would block the other client again.
+    /// A directory above the borrowed inodes, for example to rename it. Any new grant below that directory would block
+    /// that client again.
     WholeSubtree,
 }
 
@@ -119,7 +122,7 @@ pub struct Policy {
     pauses: HashMap<Ino, Pause>,
     /// The latest suspension, which may have ended.
     suspension: Option<Suspension>,
-    /// The pages that programs have listed, the newest first.
+    /// The pages of directory listings that programs have read, the newest first. See [`Policy::listed_with`].
     pages: VecDeque<ListedPage>,
 }
 
@@ -151,7 +154,7 @@ impl ListedPage {
 }
 
 impl Policy {
-    /// Whether the client has no use for a delegation: it has not been busy lately, and expects no burst to pay.
+    /// Whether the client has no use for a delegation: it was not busy lately, and expects no gain from a burst.
     pub fn is_idle(&self, now: Instant) -> bool {
         self.last_busy.is_none_or(|last| now > last + IDLE_TIME) && self.bursts.expected(now).is_none()
     }
@@ -172,6 +175,7 @@ impl Policy {
             self.count_queued_change(now);
         } else {
             self.reset_streak();
+            // This change waits in spite of any grant. That *spoils* the burst: it does not count as saving time.
             self.bursts.spoil(now);
             self.earn_credit(now);
         }
@@ -201,7 +205,7 @@ impl Policy {
         self.has_changed_since_sync = false;
     }
 
-    /// Let the time that a call has just waited for the cluster use up no credit: the program has not chosen that gap.
+    /// A call has just waited `time` for the cluster. The program has not chosen that gap, so it uses up no credit.
     pub fn exclude_wait(&mut self, time: Duration, now: Instant) {
         self.bursts.extend_by_wait(time, now);
         let move_forward = |last: Instant| now.min(last + time);
@@ -213,7 +217,8 @@ impl Policy {
         self.streak = 0;
     }
 
-    /// Let the latest suspension begin again, with its whole length.
+    /// Let the latest suspension begin again, with its whole length. This is for the end of a recalled delegation,
+    /// because the other client can go on only then.
     pub fn restart_suspension(&mut self, now: Instant) {
         if let Some(suspension) = &mut self.suspension {
             suspension.start = now;
@@ -239,10 +244,10 @@ impl Policy {
         Decision::Borrow
     }
 
-    /// A client that is idle, or whose streak is too short, borrows only for a burst that is expected to save time. The
-    /// first inode begins a burst unless one is running, and all inodes count as used by that burst.
+    /// A client that is idle, or whose streak is too short, borrows only for a burst that is expected to save time.
     fn decide_by_burst(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         for ino in inodes {
+            // `begin` does nothing during a burst, so at most the first inode begins one.
             self.bursts.begin(*ino, now);
             self.bursts.add_used_inode(*ino, now);
         }

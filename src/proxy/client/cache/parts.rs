@@ -74,8 +74,8 @@ pub struct Lease {
     pub(super) period: Option<Range<Instant>>,
     /// The record of touched objects.
     pub(crate) changes: Changes,
-    /// The client's newest session, and the first sequence number in it that no own change has used yet. The client
-    /// tells the node to send no invalidations for the session's commands from that number on.
+    /// The client's newest session, and the sequence number of its next command. The client sends both to the node,
+    /// which then treats the session's commands from that number on as own changes.
     pub(super) next_sequence: Option<(SessionId, Sequence)>,
     /// The outcome of an own change is unknown. That change may still be executed, and the node would send no
     /// invalidation for it. So this lease must not be renewed.
