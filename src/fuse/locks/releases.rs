@@ -87,9 +87,8 @@ impl LockTable {
         owners.sort_unstable();
         owners.dedup();
 
-        // The mount may also hold a *claim* on the file, if it is a database's index: one lock in the cluster on behalf
-        // of all programs of the mount, with an owner of its own. Release that owner too if no program needs the claim
-        // any more.
+        // On the index file of a database, the mount holds one lock in the cluster for all its programs, the *claim*.
+        // The claim has an owner of its own. Release that owner too if no program needs the claim any more.
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);

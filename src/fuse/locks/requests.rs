@@ -26,10 +26,9 @@ pub enum Begin {
     /// The handle has lost locks, because the session in which it took them has ended. It may take no new ones, so that
     /// its program cannot continue as if it had held them all along.
     Lapsed,
-    /// The requester has the owner number of a closed file whose locks are still held. That happens because the kernel
-    /// reports the last close of a file late, and may reuse the number before the report. The cluster would take the
-    /// closed file's locks for the requester's. So the mount must release the owner's old locks, call
-    /// [`LockTable::release_ended`], and try again.
+    /// The kernel has reused the owner number of a closed file, before reporting that close. The cluster still has the
+    /// closed file's locks, and would take them for the requester's. So the mount must release the owner's old locks,
+    /// call [`LockTable::release_ended`], and try again.
     Reused,
 }
 
@@ -56,9 +55,9 @@ impl LockTable {
             }
         }
 
-        // `is_claimed` says that the lock is kept in the mount instead of in the cluster, as for a file that the
-        // processes of a database share as memory (see `claims`). An unlock must go to where the lock is kept, so the
-        // flag is set only in a new entry, and never changes.
+        // Normally the cluster keeps the lock. But the mount *claims* the index file of a database as a whole, and
+        // keeps the locks on that file itself (see `claims`). An unlock must go to where the lock is kept, so an
+        // existing entry keeps its `is_claimed`.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -129,10 +128,11 @@ impl LockTable {
 
     /// The number of lock waits that this mount has cancelled or is about to cancel.
     ///
-    /// A thread reads this number before and after its wait. If the number is unchanged, the wait was not cancelled.
-    /// The thread has no other way to tell, for two reasons. A cancel ends every wait of an owner for a range, also
-    /// those of the owner's other threads. And if the owner has an older lock on the range, such as a shared one, a
-    /// cancelled wait looks like a granted one: the owner no longer waits, and holds the range.
+    /// A waiting thread can be cancelled without knowing it: a cancel ends every wait of an owner for a range, also
+    /// those of the owner's other threads. If the owner has an older lock on the range, such as a shared one, the
+    /// cancelled wait even looks granted: the owner no longer waits, and holds the range.
+    ///
+    /// So a thread reads this number before and after its wait. If the number is unchanged, the wait was not cancelled.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }

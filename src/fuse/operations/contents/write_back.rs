@@ -1,7 +1,7 @@
 //! Writes back the pages that programs have changed through a shared mapping.
 //!
 //! For example, a program stores a byte in a mapped page, and exits. The kernel sends the page later, when no program
-//! may be left to get an error. So the mount sends the page again after a transient failure, and logs a final one.
+//! may be left to get an error. So the mount retries after a transient failure, and logs a final failure.
 //!
 //! A page may be older than a `write(2)` to the same range, and must not undo that write. So the
 //! [*overlay*](crate::files::overlay) queues each write-back behind the earlier writes that overlap it, and supplies
@@ -28,16 +28,16 @@ const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Call {
-    /// Write back `data`. `pending` is this request's place in the overlay's queue, where its wait must have ended.
+    /// Write back `data`. `pending` is this request's place in the overlay's queue. The caller must already have waited
+    /// for its turn there.
     pub(super) async fn write_back(&self, at: Position, data: Bytes, pending: &PendingWrite) -> Result<(), Errno> {
         let Position { ino, offset } = at;
         // Mark the file as changed, so that its close is reported to those who watch the file.
         self.handles().note_written(ino);
         let pages = pending.with_newer_writes(offset, data);
-        // Wait for the write-back, with one exception. While the cluster has no majority, the mount drops the pages of
-        // the shared index file of an SQLite or LMDB database if all its users are exiting. No data is lost, because
-        // the next user builds that index anew.
         let overwrite = Box::pin(self.overwrite_with_retries(at, pages));
+        // An index file of SQLite or LMDB is *abandoned* if all its users are exiting. While the cluster has no
+        // majority, the mount drops the pages of such a file. No data is lost: the next user builds the index anew.
         let written = self.await_write_back_unless_abandoned(ino, overwrite).await;
         if let Err(errno) = written {
             self.report_failed_write_back(ino, errno);
@@ -45,9 +45,9 @@ impl Call {
         written
     }
 
-    /// Write back pages of a mapping. Retries until the deadline, unless the pages are
-    /// [fenced](crate::operations::fencing) because their program has lost a lock. The kernel sends pages with any
-    /// handle of the file, so the handle does not matter.
+    /// Write back pages of a mapping, and retry until the deadline. Fails if the pages are
+    /// [fenced](crate::operations::fencing): a program that has mapped them has lost a lock. Fencing goes by the file's
+    /// mappers, and not by the request's handle, because the kernel sends pages with any handle of the file.
     async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
         // Record which processes may have mapped the file. Each try below checks whether one of them has lost a lock.
         self.record_openers_as_mappers(at.ino).await;

@@ -5,8 +5,9 @@
 //! if the old `a` still existed.
 //!
 //! But `a` may have been created again since. The inode that has the name now is the *present* inode. Repeating the
-//! change makes the kernel drop that inode from its cache, which can harm programs that use it. In that case the plan
-//! does not repeat the change, and only sets times. The resulting inotify event tells the watchers to *look again*.
+//! change makes the kernel drop that inode from its cache. Usually that is harmless. But if it would harm programs, for
+//! example by unmounting a file system at `a`, the plan only sets times. The resulting inotify event tells the watchers
+//! to *look again*.
 //!
 //! A *rescan* tells all watchers in a subtree to look again, for example after events were missed.
 
@@ -43,6 +44,7 @@ impl Planner<'_> {
             return Ok(vec![Syscall::Touch(b".".into()).into()]);
         }
 
+        // `target` is the name at which the change has happened. Only a rename also has a `source`, the old name.
         let target = self.resolve(&event.site).await?;
         let source = match &event.kind {
             EventKind::Create | EventKind::Remove => None,
