@@ -38,7 +38,8 @@ use serde::Deserialize;
 #[doc(hidden)]
 pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 
-/// While the root has this attribute, the leader does not raise the format. `raft::base::hold` explains the name.
+/// While the root has this attribute, the leader does not raise the *format*, the version of the replicated state. That
+/// keeps an upgrade reversible. `raft::base::hold` explains the name.
 #[doc(hidden)]
 pub const FORMAT_HOLD_ATTRIBUTE: &str = "trusted.keelfs.nightly.:format-hold";
 
@@ -313,7 +314,7 @@ fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     if checks.len() > TRANSACTION_STEPS_MAX || steps.len() > TRANSACTION_STEPS_MAX {
         return Err(Refusal::Invalid);
     }
-    // The proxy fills in `spares` when it sends the transaction, if the renamed files need them for their new versions.
+    // `spares` are empty files that supply new versions to the changed files. The proxy adds them if they are needed.
     Ok(Transaction { checks, steps, spares: Vec::new() })
 }
 

@@ -51,17 +51,17 @@ impl State {
         text.map(Bytes::from).ok_or(Refusal::NoSuchXattr)
     }
 
-    /// What a copy of an inode needs, as in a backup, beside its attributes and its content: the stored extended
-    /// attributes, and the virtual ones that give the copy the same expiry and quota.
+    /// The extended attributes that a backup must set on its copy of an inode: the stored ones, and the virtual ones
+    /// that give the copy the same expiry and quota. Also says when the inode was last moved.
     pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
 
         let expires = self.expires_of_copy(ino, inode).map(|value| ("user.keelfs.expires", value));
         // The copy gets the exact duration in nanoseconds, and not the rounded seconds that the attribute shows.
-        let default_form = inode.default_ttl_ns().suffix();
+        let ttl_suffix = inode.default_ttl_ns().suffix();
         let default_ttl =
-            inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_form}")));
+            inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{ttl_suffix}")));
         let quota = self.quotas.get(&ino).map(|quota| ("user.keelfs.quota", syntax::quota_text(*quota)));
         let settable = [expires, default_ttl, quota].into_iter().flatten();
         let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
@@ -89,11 +89,11 @@ impl State {
         self.copy_would_be_temporary(ino, inode).then(|| "0".into())
     }
 
-    /// Whether a copy that tar or rsync makes of a permanent inode would get the deadline of a folder for temporary
-    /// files. Only files and directories count, because these programs can set no attributes on other inodes.
+    /// Whether this inode is below a folder for temporary files, so that a copy by tar or rsync would get a deadline.
+    /// Only files and directories count, because these programs can set no attributes on other inodes.
     fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
         let can_have_xattrs = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
-        // The index of all folders saves the walk upwards if there are none. The tree of a snapshot lacks that index.
+        // Skip the walk upwards if the tree has no such folder. A snapshot does not list its folders, so always walk.
         let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);

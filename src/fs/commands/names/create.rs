@@ -7,7 +7,8 @@
 //! Creation has three layers, because some commands have made their own checks, or add the name in another way:
 //!
 //! 1. [`State::make`] is the whole command: it checks, and calls `create`.
-//! 2. [`State::create`] calls `create_inode`, adds the name, and applies the deadline of a folder for temporary files.
+//! 2. [`State::create`] calls `create_inode`, and adds the name. It also applies the deadline of a *folder for
+//!    temporary files*: a directory that makes new files expire at any depth below it.
 //! 3. [`State::create_inode`] builds the inode by [`new_inode`], and stores it by [`State::allocate_inode`].
 
 use crate::state::expiry_setting::ExpirySetting;

@@ -136,7 +136,7 @@ impl State {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
         // If that was the last name, the inode has left any folder for temporary files, and loses the deadline that it
-        // had from the folder. (`expire` restores the deadline of an expired inode afterwards, and says why.)
+        // had from the folder. Only `expire` puts that deadline back afterwards, so that the orphan cannot be locked.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
@@ -148,9 +148,9 @@ impl State {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
 
-        // For quotas, each directory has a total of the names and bytes below it, to which each name of this inode adds
-        // the inode's `weight`. `remove_name` would update these totals by a walk to the root for each name. Instead,
-        // `recount_names` replaces the weight by zero for all names at once, and the names are removed without a walk.
+        // For quotas, each directory has a *total* of the names and bytes below it. `remove_name` would update the
+        // totals by one walk to the root for each name. To save these walks, subtract the inode's share (`weight`) for
+        // all names at once, and then remove the names without updating the totals.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }

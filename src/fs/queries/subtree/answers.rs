@@ -1,8 +1,8 @@
 //! Answering the query of a client whose certificate is scoped to one directory ("the directory").
 //!
-//! For example, the client asks for the parent of its root. [`Subtree::answer`] translates the root into the number of
-//! the directory in the whole tree. The real parent lies outside, so the answer is the directory itself. Last,
-//! [`shown`](super::shown) gives the directory the number of the root again.
+//! The client sees the directory as the root, so inode numbers are translated in both directions. For example, the
+//! directory is inode 50, and the client asks for the attributes of the root. [`Subtree::answer`] asks the state about
+//! inode 50 instead. In the answer, [`shown`](super::shown) replaces 50 by the number of the root again.
 //!
 //! An answer must name neither an inode outside the directory nor another client.
 
@@ -17,12 +17,12 @@ impl Subtree<'_> {
     /// The delegations that must end before this query is answered. Inodes may be delegated to another mount for
     /// write-behind, and an answer about these inodes would lack the changes that are still in that mount's queue.
     ///
-    /// `holder` is the client's own session, whose delegation does not count. A query about an inode outside the
-    /// directory waits for nothing, so that the client cannot recall delegations there. For any other query, the result
-    /// is that of [`State::blockers`](crate::State::blockers) for the translated inode.
+    /// This is [`State::blockers`](crate::State::blockers) for the translated inode. `holder` is the client's own
+    /// session, whose delegation does not count.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
+            // The client must not be able to recall delegations outside the directory.
             Some(Err(_outside)) => Vec::new(),
             None => self.state.blockers_within(self.root, query, holder),
         }
@@ -66,8 +66,8 @@ impl Subtree<'_> {
         Dependent { value, dependencies }
     }
 
-    /// Whether the answer shows a file with several names, and so has counted those within the directory. That count
-    /// changes when any directory above any of the file's names is moved, which is too much for a cache to track.
+    /// Whether the answer shows a file with several names. The link count of such a file includes only its names within
+    /// the directory. Moving any directory above any of the names can change that count, which a cache cannot track.
     fn has_counted_links(&self) -> bool {
         !self.link_counts.borrow().is_empty()
     }

@@ -68,9 +68,9 @@ impl Importer {
     fn begin_snapshot(&mut self, record: SnapshotRecord) -> Result<(), Broken> {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
-            Some((_, newer)) => newer.frozen(&record),
-            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. An export lacks the
-            // `derived` indexes, which follow from the maps. The clone takes some of them over, so they are needed now.
+            Some((_, newer_tree)) => newer_tree.frozen(&record),
+            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. The clone needs
+            // some of the `derived` indexes, which are not exported. So compute them from the maps now.
             None => {
                 self.state.derived = self.state.compute_derived();
                 self.state.frozen(&record)
@@ -162,8 +162,8 @@ impl State {
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
             Item::EarlyDeletion(deletion) => self.snapshots.early_deletion = Some(deletion),
-            // The counter of a new state is 0, so raising it sets it. `raise_tokens` takes a log index, because tokens
-            // follow the index.
+            // The next fencing token for a lock. It is 0 in a new state, so raising it sets it. `raise_tokens` takes a
+            // `LogIndex`, because a token is usually the index of the entry that grants the lock.
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {
