@@ -25,9 +25,8 @@ const FORMAT: u8 = 2;
 
 /// The content of an entry as it is stored, without the body. `keelfs log` shows it.
 ///
-/// `C` is normally a [`Stamped`]: the cluster time, the wall-clock time, and the request. The parameter exists for
-/// [`stamp`], because the leader encodes the request before it takes the two times. `stamp` encodes a `Recorded` whose
-/// `C` is only the pair of times, and appends the encoded request. The result decodes as a `Stamped`.
+/// `C` is normally a [`Stamped`]: the cluster time, the wall-clock time, and the request. The parameter lets [`stamp`]
+/// encode the two times without the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.
@@ -104,7 +103,7 @@ pub fn decode_vote(bytes: &[u8]) -> Result<StoredVote, CodecError> {
     decode_formatted("vote", bytes)
 }
 
-/// Encode a request without its times. [`stamp`] adds them later.
+/// Encode a request without its times. The leader takes the times only afterwards, and [`stamp`] adds them.
 pub fn encode_request(request: &Request) -> Result<Vec<u8>, CodecError> {
     codec::encode("request", request)
 }

@@ -4,8 +4,11 @@
 //! daily one, and those that users request. A pass reports each damaged or missing part as a *finding*.
 //!
 //! For example, the pass finds a wrong checksum in entry 42. It has the entry repaired ([`super::repairs`]), adds a
-//! finding to the status, and continues with entry 43. Files are deleted and entries purged while the pass runs. So a
-//! part that cannot be read is reported only if it was repaired, or is still needed.
+//! finding to the status, and continues with entry 43.
+//!
+//! A *body* is the file data of an entry, and stays stored after the entry is purged from the Raft log. An entry is
+//! *needed* until it is purged, and after that as long as this node needs its body for a file. That can end while the
+//! pass runs, so damage that was not repaired is reported only if the entry is still needed.
 
 use super::findings::{add_finding, files_of, is_list_full, is_needed, verify_snapshot};
 use super::handle::{ScrubHandle, UNREPAIRED_MAX, UnrepairedEntry};
@@ -78,8 +81,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Reset the status, except for the two counters that span passes. A pass that continues after a restart has lost
-    /// its earlier findings, but has saved how many of them were unrepaired, and counts on from that number.
+    /// Reset the status, except for the two counters that span passes.
     fn reset_status(&self, from: ScrubProgress) {
         let mut status = self.shared.status.lock();
         self.shared.unrepaired.lock().clear();
@@ -87,6 +89,7 @@ impl Pass<'_> {
             running: true,
             passes: status.passes,
             demand_done: status.demand_done,
+            // A pass that continues after a restart has lost its findings, but has saved how many were unrepaired.
             damaged: from.unrepaired,
             ..ScrubStatus::default()
         };
@@ -159,8 +162,7 @@ impl Pass<'_> {
         loop {
             let state = self.parts.published.state();
             from = from.max(self.parts.retention.first_needed(&state));
-            // The next batch of missing bodies. `ALL_COMMITTED`: no stored body is suspected of belonging to an
-            // uncommitted entry, so each one counts as present.
+            // The next batch of missing bodies. With `ALL_COMMITTED`, every stored body counts as present.
             let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);
@@ -193,8 +195,8 @@ impl Pass<'_> {
             if !is_needed(self.parts, index) {
                 return DamageOutcome::Unneeded;
             }
-            // A node that is too full to catch up frees bodies that its own state still needs, if the leader calls them
-            // dead: no file refers to them in the leader's newer state. Such a missing body is no damage.
+            // A body is *dead* if no file refers to it in the leader's newer state. A node that is too full to catch up
+            // frees dead bodies, although its own state still needs them. Such a missing body is no damage.
             let is_missing = matches!(damage, StorageError::NoBody { .. });
             if is_missing && dead_bodies::is_dead(self.parts, index).await {
                 return DamageOutcome::Unneeded;
