@@ -130,14 +130,15 @@ impl Plan {
     /// After a restore, programs may still have replaced or deleted files open, and so not see the restored ones. The
     /// returned filter selects such files, so that the caller can ask which mounts still use them.
     ///
-    /// If the target exists, the filter selects all that was below it. `is_return` says that the tree is restored to
-    /// the path at which it was saved, so a target that does not exist may have been deleted. The names of deleted
-    /// directories are unknown, so the filter then selects all directories that were deleted in the target's parent.
-    pub fn deleted_files_filter(&self, is_return: bool) -> DeletedFilesFilter {
+    /// `is_former_path`: the target is the path at which the tree was saved.
+    pub fn deleted_files_filter(&self, is_former_path: bool) -> DeletedFilesFilter {
         match self.placement {
+            // Here `parent` is the target itself.
             Placement::Exchange { .. } => DeletedFilesFilter { within: vec![self.parent.ino], directories_in: None },
+            // The saved directory may have been deleted from its former path. The cluster forgets the name of a deleted
+            // directory, so select all directories that were deleted in the target's parent.
             Placement::Rename(_) => {
-                DeletedFilesFilter { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) }
+                DeletedFilesFilter { within: Vec::new(), directories_in: is_former_path.then_some(self.parent.ino) }
             }
         }
     }
