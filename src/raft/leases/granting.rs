@@ -97,21 +97,21 @@ impl Leases {
         }
         let until = own_end.min(now + LEASE_TIME);
         // A client with a new lease drops everything, so it counts as having heard all entries so far.
-        let received = table.received();
-        Renewal::Granted { invalidation: table.clients.extend(client, received, until, now), until }
+        let log_end = table.received();
+        Renewal::Granted { invalidation: table.clients.extend(client, log_end, until, now), until }
     }
 
-    /// Record which session is the client's own. From the command `first` on, the client itself drops what the commands
-    /// of this session touch, so it need not be told about them (the rule "own changes" of the [parent module](super)).
-    /// This holds as long as the client's present lease lasts.
+    /// Record the client's session, so that the client need not be told about its own commands. From the command
+    /// `first` on, the client itself drops what they touch (the rule "own changes" of the [parent module](super)). The
+    /// record ends with the client's present lease.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
         self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
     }
 
     /// Make this node get or keep a lease. Returns until when it may answer reads by itself. `None`: it may not now.
     fn request_own_lease(&self) -> Option<Instant> {
-        // The monotonic clock stands still while the machine is suspended, so `own_end` alone would take a lease that
-        // has ended meanwhile for valid. `request_permit`, the check that precedes a read, notices a suspension.
+        // `own_end` alone is not enough. The monotonic clock stands still while the machine is suspended, so an ended
+        // lease may still look valid. `request_permit` notices a suspension.
         let may_answer = self.request_permit().is_some();
         if may_answer { self.own_end() } else { None }
     }

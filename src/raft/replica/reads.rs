@@ -2,8 +2,10 @@
 //!
 //! For example, a write has completed as entry 42, and a follower without a lease has applied only entry 40. It gets
 //! the index 42 from the leader's [`Replica::read_index`], waits with [`Replica::wait_applied`], and only then queries
-//! [`Replica::state`]. That order makes the read linearizable. The state tells which bodies contain the data, and
-//! [`Replica::read_body`] reads them from the log.
+//! [`Replica::state`]. That order makes the read linearizable.
+//!
+//! The data of files is not in the state. It stays in the log, as the *body* of the entry that has written it. The
+//! state tells which bodies contain the data, and [`Replica::read_body`] reads them.
 
 use super::Replica;
 use crate::base::blocking::blocking;

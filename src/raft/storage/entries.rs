@@ -4,13 +4,13 @@
 //! [`supply`] fetches copies for that *gap*. Later, a read may find a wrong checksum, and calls [`repair`]. In both
 //! cases the peer responds with [`serve`].
 //!
-//! A peer sends only entries that it has applied. Such an entry is committed, so it may replace any damaged entry with
-//! its index. The log accepts the copy only if its id, the term and the index, is that of the damaged entry. If that id
-//! is unreadable too, the copy must fit the entries before and after it.
+//! A peer sends only entries that it has applied, so every copy is committed. The log accepts a copy only if it has the
+//! id of the damaged entry. If that id is unreadable too, the copy must fit the entries before and after it.
 //!
 //! A starting node needs no copies of damaged entries that its Raft snapshot covers: [`purge_unusable`] removes them.
 //!
-//! This file fetches whole entries. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
+//! This file fetches whole entries: the command, and the *body* with its file data. [`crate::repair::bodies`] fetches
+//! bodies alone, also those of purged entries.
 
 use crate::base::blocking::{blocking, durable, io_error};
 use crate::base::published::Published;
@@ -79,7 +79,7 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // The last entry of the gap is `range.end - 2`.
+            // `range` ends with the intact entry after the gap, so the gap's own last entry is `range.end - 2`.
             let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
             if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {

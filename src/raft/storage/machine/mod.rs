@@ -1,15 +1,16 @@
 //! openraft's state machine over [`State`]: apply entries in order, publish the state, reply.
 //!
 //! On every node, openraft passes the committed entries to `apply`. For example, entry 42 contains a `Write`:
-//! `apply_entry` calls [`State::apply`] with the command, the leader's stamp and the length of the body. Then the new
-//! state is published to queries, and the leader replies to the proposer of entry 42.
+//! `apply_entry` calls [`State::apply`] with the command, its *stamp* (the index, and the times that the leader has
+//! given it) and the length of its *body* (the written data). Then the new state is *published*: queries see it from
+//! now on. Last, the leader replies to the proposer of entry 42.
 //!
 //! Invariants:
 //!
 //! * The state is only in memory. The log is durable, and so is an occasional Raft snapshot: the state at one index.
 //!   A start loads the newest Raft snapshot and replays the later entries, without their bodies.
 //! * A committed entry is not applied at once. Nodes and mounts with a [lease](crate::leases) answer reads from their
-//!   own memory. So the entry waits until each of them has *heard* it, and no longer gives answers that it outdates.
+//!   own memory. So the entry waits until each of them has *heard* it: has stopped giving the answers that it outdates.
 //! * Entries are applied in batches. A batch is published before its proposers get their replies, so a client that has
 //!   a reply finds its effect. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 //!
@@ -239,12 +240,12 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session that need not be told of the changes that this entry makes (its *events*). [`NO_SESSION`]: all sessions
-/// must be told.
+/// The session whose kernel has already reported this entry's *events* (its changes), so that the session need not be
+/// told of them. [`NO_SESSION`]: all sessions must be told.
 ///
-/// When a program changes a file through a mount, the kernel itself *raises* the events: it notifies the programs that
-/// watch the file on that mount. So only the other sessions must be told. A compare-and-swap is an exception: the
-/// kernel sees only that an attribute was set, and not that the file's content has changed.
+/// When a program changes a file through a mount, the kernel itself notifies the programs that watch the file on that
+/// mount. A compare-and-swap is an exception: the kernel sees only that an attribute was set, and not that the file's
+/// content has changed.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;
