@@ -1,12 +1,15 @@
-//! Handles the cluster's responses to a client with *write-behind*, which changes inodes in memory, and sends the
-//! changes later. The client must first borrow these inodes. The loan, a *delegation*, begins, is renewed and ends
-//! here.
+//! Updates a client's *delegation* from the cluster's responses.
 //!
-//! The client sends a queue of entries. A *grant* asks for inodes, further entries change them, and the *return* gives
-//! them all back. Meanwhile the client keeps copies of the inodes, the *shadow*.
+//! With write-behind, a client changes inodes in memory, and sends the changes later. It must first borrow these
+//! inodes, and that loan is the delegation. The cluster *confirms* each request with a *status*, which says whether the
+//! client has a delegation now. The client sends three kinds of entries:
 //!
-//! The cluster *confirms* each request with a *status*, which describes the delegation after the request. The status
-//! may also report a *recall*: another client waits for the return. The [parent](super) has an example.
+//! 1. A *grant* asks for inodes. Its status brings copies of them, the *shadow*. The first grant begins the delegation.
+//! 2. Further entries change the inodes. Each status renews the delegation.
+//! 3. The *return* gives all inodes back. Its status ends the delegation.
+//!
+//! A status may also report a *recall*, which asks for the return, usually because another client needs an inode. The
+//! [parent](super) has an example.
 
 use super::delegation::{Delegation, Phase};
 use super::state::Holder;
@@ -17,9 +20,8 @@ use keelfs_base::timing::SHADOW_VALID_TIME;
 use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, Ino, LogIndex, Queued, QueuedStep, SessionId, Shadow};
 use std::time::{Duration, Instant};
 
-/// The client gives its queued changes their file times itself, from an estimate of the leader's clock. This is the
-/// most by which these times may be ahead of the leader's clock in the last status. It is three quarters of the
-/// cluster's limit, which leaves a margin.
+/// How far the file times of queued changes may run ahead of the leader's clock in the last status. The client chooses
+/// these times itself, from an estimate of that clock. Three quarters of the cluster's limit leave a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// When a request was first sent, by two clocks.
@@ -54,7 +56,7 @@ impl Holder {
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
         let requested = if has_grant { self.unconfirmed_grant.take().unwrap_or_default() } else { Vec::new() };
         match recalled {
-            // The cluster grants nothing at all during a recall, so a missing inode then says nothing about that inode.
+            // During a recall the cluster grants no inode at all, so there is no reason to pause particular inodes.
             Some(cause) => self.recall(cause, now),
             None => self.pause_ungranted(&requested, now),
         }
