@@ -9,12 +9,10 @@
 //! 3. B's node waits until the delegation has ended. B then sends the write again, and now it is executed.
 //!
 //! A [`Blocked`] describes one recall: the id of the delegation, which is a log index, and the [`Cause`]. Usually a
-//! client waits for the recall. Then the delegation is *awaited*, and a holder that stays silent loses it. If the cause
-//! is the stop of a node or an expiry, no client waits, and a silent holder keeps its delegation.
+//! client waits for the recall, as B does. The delegation is then *awaited*, and a holder that stays silent loses it.
 //!
-//! The same mechanism frees the locks of a silent mount. The cluster extends the session of such a mount as a
-//! [*courtesy*](super::courtesy), as long as nobody needs its locks. When somebody needs them, the courtesy is
-//! recalled. The `Blocked` then has the id of the session, which is a log index too, in place of that of a delegation.
+//! Recalls also free the locks of a silent mount. The cluster keeps the session of such a mount alive while nobody
+//! needs its locks. This [*courtesy*](super::courtesy) is recalled like a delegation, with the session's id as its id.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -43,9 +41,11 @@ enum ExpiryPlan {
 }
 
 impl State {
-    /// Whether a client waits for the end of the delegation or the courtesy with this id. Despite the name, the result
-    /// is `Some(false)` after a recall for which no client waits. `None` if this state has no such delegation or
-    /// courtesy: it has ended, or has not begun yet.
+    /// Whether a client waits for the end of the delegation or the courtesy with this id. `None` if this state has no
+    /// such delegation or courtesy: it has ended, or has not begun yet.
+    ///
+    /// No client waits for a recall whose cause is an expiry or the stop of a node. Such a recall gives `Some(false)`,
+    /// and a silent holder keeps its delegation.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
@@ -136,12 +136,11 @@ impl State {
         }
     }
 
-    /// Whether the command is an expiry that does not count as a waiting client, and so recalls with [`Cause::Expiry`].
-    /// After such a recall, the holder may borrow again at once, and loses nothing while it is silent.
+    /// Whether the command is an expiry that is not urgent. Such an expiry recalls with [`Cause::Expiry`], which does
+    /// not count as a waiting client: the holder may borrow again at once, and loses nothing while it is silent.
     ///
-    /// The expiry of a file in a folder for temporary files can always wait. But a deadline that a program has set on
-    /// the file itself may be meant to remove a secret in time. So that expiry counts as a waiting client once it is
-    /// late.
+    /// An expiry becomes urgent once it is late, because a program may have set the deadline to remove a secret in
+    /// time. A deadline that comes from a folder for temporary files never becomes urgent.
     fn is_expiry_that_can_wait(&self, command: &Command) -> bool {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;

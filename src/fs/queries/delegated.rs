@@ -34,10 +34,9 @@ impl State {
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
         let mut blockers = self.holders_in_the_way(root, query, asker);
 
-        // A test of a lock may also wait for an overdue mount that holds a conflicting lock, even if that mount has no
-        // delegation. The purpose is to end the mount's session, which the leader does only once the state records that
-        // another client needs the lock. A query cannot record that, but the recall that follows for a blocker is a log
-        // entry, and does. (`pid` is 0 because it plays no part in conflicts.)
+        // A test of a lock also waits for an overdue mount that holds a conflicting lock, with or without a delegation.
+        // The leader ends that mount's session only when the state records that the lock is needed. A query cannot
+        // change the state. So it reports a blocker, whose recall is a log entry. (`pid` plays no part in conflicts.)
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }

@@ -1,10 +1,11 @@
 //! The whole file system at one log index: the data, and its invariants.
 //!
 //! The state is a set of ordered maps. For example, the file `/a` with one write is an item in `inodes`, an item in
-//! `dentries` with the key (root, `a`), and an item in `extents` with the key (its inode, offset 0).
+//! `dentries` with the key (root, `a`), and an item in `extents` with the key (its inode, offset 0). The extent does
+//! not contain the data. It points into the log, to the *body* of the entry that has written the data.
 //!
-//! All maps are persistent, so a clone of the state is cheap: it copies a few references, and later changes do not
-//! affect it. Each map maintains a hash of its items, from which [`State::hash`] is computed.
+//! All maps are persistent data structures, so a clone of the state is cheap: it copies a few references, and later
+//! changes do not affect it. Each map maintains a hash of its items, from which [`State::hash`] is computed.
 //!
 //! Beside the maps, the state has *derived* indexes, which are computed from the maps to make lookups fast. To keep
 //! these indexes correct, other files change inodes, dentries, extents and sessions only through `put_*`, `remove_*`
@@ -74,14 +75,15 @@ use witnesses::Witnesses;
 ///     cover. The items of `corrections` belong to existing inodes.
 /// I7  An inode without a name is an orphan. The sessions that may have it open *hold* it. `orphans` counts these
 ///     sessions; they exist, and there is at least one.
-/// I8  Each kept reply belongs to a session that exists, or is recorded as ended in `outages`. Its number is not below
-///     the session's `first_outstanding`. A session counts its kept replies, and their number is bounded.
+/// I8  Each item of `replies` belongs to a session that exists, or is recorded as ended in `outages`. Its sequence
+///     number is not below the session's `first_outstanding`. A session counts its replies, whose number is bounded.
 /// I9  `version` ≤ `change` ≤ the applied index, for each inode.
 /// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
 /// I11 The hash that each map maintains is the sum of the hashes of its items (see `hashed_map`).
 /// I12 Extended attributes belong to existing inodes, which count their bytes, and are within the limits.
 /// I13 Locks are on existing inodes, belong to existing sessions, and satisfy L1 to L8 (see `locks`).
-/// I14 The session of an ephemeral inode exists. The root neither expires nor is ephemeral.
+/// I14 An *ephemeral* inode is deleted when its session ends, so that session exists. The root neither expires
+///     nor is ephemeral.
 /// I15 Rules for exported states (see `export`).
 /// I16 A stored access control list is valid and in canonical form. An access list is not equivalent to a mode, and
 ///     agrees with the mode of its inode. A default list belongs to a directory.
@@ -102,7 +104,7 @@ pub struct State {
     pub(super) format: u32,
     /// The index of the last applied entry.
     pub(super) applied: LogIndex,
-    /// The cluster time of the last applied entry.
+    /// The cluster time of the last applied entry. Cluster time is monotonic, and only a leader advances it.
     pub(super) cluster: ClusterTime,
     /// The wall time of the last applied entry: the leader's clock, adjusted by [`State::next_wall`] so that it rises.
     pub(super) wall: Timestamp,

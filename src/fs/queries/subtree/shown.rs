@@ -1,4 +1,4 @@
-//! The parts of an answer, as a client sees them whose certificate is scoped to one directory ("the directory").
+//! Adapts answers for a client whose certificate confines it to one directory ("the directory" below).
 //!
 //! For example, the directory is `/tenants/a`, and a file has the names `/tenants/a/f` and `/tenants/b/g`. The client
 //! sees the path `/f` and the link count 1: paths begin at the directory, and names outside are not counted.
@@ -95,8 +95,8 @@ impl Subtree<'_> {
         let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
             Some(b"") => Bytes::from_static(b"/"),
             Some(inside) => Bytes::copy_from_slice(inside),
-            // The quota is within the directory, so this is no path from outside. It is the text `<inode N>`, which
-            // stands for a path that is missing or too long.
+            // The path is missing or too long, and reads `<inode N>`. It cannot be a path from outside, because the
+            // quota is within the directory.
             None => quota.path,
         };
         QuotaUse { path, ..quota }

@@ -9,9 +9,7 @@
 //!
 //! * An inode with several names lies within the directory if one of its names does.
 //! * An *orphan*, a file that is deleted but still open, has no name. The client may use it only if the client has
-//!   already used it while it had a name within the directory ([`HasUsed`]). Unless its last name is known to have been
-//!   within the directory, the client must also have seen its present content before. Otherwise the client could read
-//!   what somebody wrote after moving the file out.
+//!   already used it while it had a name within the directory ([`HasUsed`]).
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
 //!
@@ -142,6 +140,8 @@ impl Subtree<'_> {
         }
         // `last_parents` knows the directories that were above the orphan's last name.
         let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
+        // Any other orphan may have been moved out, and then written by somebody else. The client must not read that
+        // data, so it must have seen the present content before.
         let version_to_have_seen = if was_within { ANY_VERSION } else { version };
         (self.has_used)(ino, version_to_have_seen)
     }
