@@ -56,7 +56,7 @@ pub fn mount(
 pub struct Unserved {
     at: MountedAt,
     /// The major and minor device number of the mount, from the table of mounts. Unlike `at.device`, this is also set
-    /// for a mount in another mount namespace. There, `at.device` is `None`, which keeps this process from unmounting.
+    /// for a mount in another mount namespace.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The open `/dev/fuse`, which delivers the kernel's requests; `None` after the mount is served or has ended.
@@ -99,6 +99,7 @@ impl Unserved {
         // The outer error is that of entering the namespace, and the inner one that of mounting.
         let NewMount { requests, entry, path } = made.map_err(|error| mount::refused(&error))??;
 
+        // Without `device`, this process never unmounts.
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         let device_numbers = entry.and_then(|entry| entry.device_numbers());
         Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false })
@@ -238,9 +239,9 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
 
-    // Another client's change of a name that the kernel has cached must wait until the name has expired there. The
-    // mount cannot safely make the kernel drop the name. FUSE has two notifications for that, but the first locks the
-    // directory, and the second unmounts file systems (docs/kernel.md).
+    // The mount cannot safely make the kernel drop a cached name. FUSE has two notifications for that, but the first
+    // locks the directory, and the second unmounts file systems (docs/kernel.md). So another client's change of such a
+    // name must wait until the name has expired in the kernel.
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));

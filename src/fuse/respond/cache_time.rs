@@ -1,14 +1,13 @@
 //! Decides for how long the kernel may cache the attributes in a reply.
 //!
-//! The kernel may cache only attributes that it certainly has already. The reason is that it may silently discard the
-//! attributes in a reply, and keep its older copy. For example, a reply has the new mode 600, but is discarded. The
-//! kernel's copy keeps 644, which must not be cached.
+//! In the plain case, the kernel may cache them while they stay valid in the proxy's cache.
 //!
-//! The kernel discards them if anything has updated its copy since the request began. Even a notification from the
-//! mount, which tells the kernel to stop caching the attributes, counts as such an update.
+//! But the kernel may silently discard the attributes in a reply, and keep its older copy. It does so if anything has
+//! updated that copy since the request began, even a notification from the mount that only ends the caching. For
+//! example, a reply has the new mode 600, but is discarded. The kernel's copy keeps 644, which must not be cached.
 //!
-//! A discarded reply loses nothing in two cases, which the mount's [record of the inode](crate::kernel_cache::inode)
-//! recognizes:
+//! So the kernel may cache only attributes that it certainly has already. The mount's
+//! [record of the inode](crate::kernel_cache::inode) recognizes two such cases:
 //!
 //! * The attributes are *settled*: the kernel has had all of them for a while.
 //! * They are *steady*: the kernel has the newest mode, owner, link count and size, though perhaps older times.

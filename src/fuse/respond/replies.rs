@@ -4,7 +4,7 @@
 //! so that the same code can run any request and send its result.
 //!
 //! A reply with attributes also says for how long the kernel may cache them. `send_with_cache_time` decides that time,
-//! and records it as a *grant*, by which the mount knows that it must invalidate the kernel's cache before a change.
+//! and records it as a *grant*. The grant tells the mount to invalidate the kernel's copy before the attributes change.
 
 use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use crate::mounted::Mounted;

@@ -82,9 +82,8 @@ impl Call {
         }
         // The inode is reached through the same `.snapshots` as its parent.
         let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
-        // Attributes never change in a snapshot, so the kernel may cache them. The reply allows caching only if the
-        // `Entry` has a query, from which it normally computes the cache time. An alias has a fixed cache time, so it
-        // does not matter whether this query was really run.
+        // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` without a query would forbid
+        // that. The query need not have been run, because an alias has a fixed cache time.
         Ok(Entry { query: Some(query), ..entry })
     }
 
@@ -92,8 +91,7 @@ impl Call {
     /// `home/docs/.snapshots/monday`, the kernel has checked only the live `home`. If `home` was private on Monday, the
     /// snapshot must not reveal what `home/docs` contained then.
     ///
-    /// A parent is *closed* if the caller may not search it. A parent that is closed in the snapshot does not count if
-    /// the live parent is closed too: the caller has evidently got past that parent, through a bind mount.
+    /// A parent is *closed* if the caller may not search it.
     async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -102,6 +100,8 @@ impl Call {
         if closed_then.is_empty() {
             return Ok(());
         }
+        // Ignore the parents that are closed in the live tree too. The caller has evidently got past those, through a
+        // bind mount.
         let closed_now = self.closed_parents(directory.live()).await?;
         if closed_then.is_subset(&closed_now) { Ok(()) } else { Err(Errno::EACCES) }
     }
