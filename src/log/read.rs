@@ -7,10 +7,11 @@
 //! For example, a reader finds the position of body 41, a reclaim punches a hole there, and the reader gets zeros with
 //! wrong checksums. So a failed read is reported as damage only if the data was neither purged nor reclaimed.
 //!
-//! A body can also be stored without its entry, as an *import*: a copy that this node has fetched from a peer, for
-//! example to repair damage. If both the entry and an import exist, a read tries the entry's own record first, and
-//! falls back on the import. The [`Index`](super::memory::index::Index) has a *slot* with the position of each entry of
-//! the Raft log, and a separate map for the imports and the bodies of purged entries.
+//! A body may have a second source, an *import*: a copy that this node has fetched from a peer, for example to repair
+//! damage, and has stored without its entry. A read tries the entry's own record first, and falls back on the import.
+//!
+//! The [`Index`](super::memory::index::Index) knows all positions. `slot` gives the position of an entry of the Raft
+//! log. `body` gives the position of an import, or of the body of a purged entry.
 
 use std::sync::Arc;
 
@@ -127,10 +128,11 @@ impl Shared {
         Ok(Entry { id, command, body: Body::Bytes(body) })
     }
 
-    /// Return the command of an entry together with its imported body, after the read of the entry's whole record has
-    /// failed with the error `damaged`. The record's command and *head* (its header and the checksums of its body) must
-    /// still be intact. An import names only a log index, and no term, so only those checksums show that it is the body
-    /// of this very entry. Returns `damaged` if there is no import that matches them.
+    /// Read an entry whose record is damaged: take the command from the record, and the body from an import. Returns
+    /// `damaged`, the error of the first read, if no import matches.
+    ///
+    /// The record's command and *head* (its header and the checksums of its body) must still be intact. An import names
+    /// only a log index, and no term, so only those checksums show that it is the body of this very entry.
     pub fn read_with_imported_body(
         &self,
         segment: &Segment,
