@@ -70,8 +70,8 @@ pub struct DataDirectory {
     pub instance: Uuid,
     /// The nodes to contact until the membership can be read from the log. At first the members that `init` was given.
     pub members: BTreeMap<NodeId, NodeAddress>,
-    /// This node need not write the cluster's first membership to the log: it has done so, or that is the task of
-    /// another node. In a new cluster, it is the task of the founder with the lowest id.
+    /// `false` while this node still has to write the cluster's first membership to the log. Only the founding member
+    /// with the lowest id has that task. On all other nodes, this is `true` from the beginning.
     pub bootstrapped: bool,
     /// The cluster has removed this node. It may never take part again.
     pub removed: bool,
@@ -410,19 +410,18 @@ impl DataDirectory {
         self.begin_cluster(Uuid::new_v4())
     }
 
-    /// For `keelfs recover`: take this node into a new cluster that [replaces](lineage) its present cluster. `last` is
-    /// the index of the last entry in the node's log.
+    /// For `keelfs recover`: take this node into a new cluster that [replaces](lineage) its present cluster. `log_end`
+    /// is the index of the last entry in the node's log.
     ///
     /// The command may be repeated, for example after an interruption. If the node has not run since the earlier
     /// attempt, the node keeps the cluster id that the earlier attempt has made.
-    pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
-        // If there was an earlier attempt, the cluster id contains `recovered`, the index at which the old log ended.
-        // That attempt may then have appended one entry. So a log that goes beyond `recovered + 1` shows that the node
-        // has run since.
-        let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
+    pub fn begin_successor(&mut self, log_end: u64) -> Result<(), ExitError> {
+        // The id of a recovered cluster says where the old log ended. The recovery itself appends one entry, so any
+        // further entry shows that the node has run since.
+        let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|old_end| log_end <= old_end + 1);
         // An earlier attempt has left this node as the only member. With more members, the cluster has been in use.
         let is_repeated = has_just_recovered && self.members.len() == 1;
-        let cluster = if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) };
+        let cluster = if is_repeated { self.cluster } else { lineage::successor(self.cluster, log_end) };
         self.begin_cluster(cluster)?;
         superseded::remove(&self.path).map_err(|e| not_written(&self.path, &e))
     }
