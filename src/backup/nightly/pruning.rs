@@ -5,16 +5,18 @@
 //!
 //! Keeping the newest `--keep` chains is not enough. Take `--keep 2 --increments 6`: right after a full backup, the two
 //! newest chains reach back seven nights. But a run begins a new chain early if it finds the newest one damaged, for
-//! example, and that can happen every night. The two newest chains would then reach back only one night. So old chains
-//! are deleted only as far as two promises still hold:
+//! example, and that can happen every night. The two newest chains would then reach back only one night.
+//!
+//! So pruning also measures the *history* that the chains cover: the sum of the times from each archive to the next.
+//! Old chains are deleted only as far as two promises still hold:
 //!
 //! 1. `keep` intact chains remain.
-//! 2. The remaining chains cover as much *history* as `keep` chains do right after a full backup, if none began early.
+//! 2. The remaining chains cover the history of `keep - 1` complete chains: seven nights in the example.
 //!
-//! Decision: history is the sum of the times from each archive to the next, and each of these times counts for at most
-//! one interval between backups. If the number of archives counted instead, repeated runs in one night would displace
-//! older nights. If the age of archives counted, a long pause or a wrong clock would displace them all. Cost: while
-//! chains are short, the directory has more than `keep` full backups.
+//! Decision: the time between two archives counts for at most one interval between backups. If the age of archives
+//! counted instead, a long pause or a wrong clock would displace them all. If their number counted, repeated runs in
+//! one night would displace older nights. Cost: while chains are short, the directory has more than `keep` full
+//! backups.
 
 use super::super::series::{Archive, Series, start_of};
 use super::super::verify::{Progress, check_chain};
@@ -31,8 +33,8 @@ pub struct Pruning {
 }
 
 impl Plan {
-    /// Find the archives to delete: those of all chains that are older than the intact chains which keep the promises.
-    /// The caller has already verified the newest chain.
+    /// Find the archives to delete. The newest intact chains are kept until they meet both promises, and all older
+    /// chains are surplus. The caller has already verified the newest chain.
     pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
         // The chains are listed oldest first. Those before `first_kept` are surplus, if all newer ones are intact.
         let mut chains = chains_of_newest_path(series);
