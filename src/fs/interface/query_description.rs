@@ -69,7 +69,7 @@ enum AnswerSize {
     AtMost(usize),
 }
 
-/// The inodes whose queued changes the answer must contain. If a client has borrowed one of them, the node first
+/// The inodes whose queued changes the answer must contain. If one of them is delegated to a mount, the node first
 /// recalls the delegation.
 pub(crate) enum Needs<'a> {
     /// The query recalls nothing, so its answer may lack queued changes. For example, the lists of locks and quotas do

@@ -1,8 +1,10 @@
 //! Results of commands. The state machine computes them, so all replicas return the same reply or refusal, and a
 //! request that is retried gets the result of its first execution.
 //!
-//! The exceptions are [`Refusal::NoSpace`] and [`Refusal::ReadOnly`], which a node returns without proposing the
-//! command.
+//! A node can also refuse a command without proposing it, for example as invalid. [`Refusal::NoSpace`] and
+//! [`Refusal::ReadOnly`] arise only in that way.
+//!
+//! "Since format N" names the version of the state's format that has introduced a refusal.
 
 use super::delegation::Blocked;
 use super::snapshot::Shortage;

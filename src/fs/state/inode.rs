@@ -35,9 +35,9 @@ pub struct Inode {
     pub(crate) ctime: Timestamp,
     /// When the inode was created.
     pub(crate) btime: Timestamp,
-    /// The entry that last changed the content, or that renamed this inode over another one.
+    /// The log entry that last changed the content, or that renamed this inode over another one.
     pub(crate) version: LogIndex,
-    /// The entry that last changed anything of the inode, metadata included.
+    /// The log entry that last changed anything of the inode, metadata included.
     pub(crate) change: LogIndex,
     /// The session that created the inode.
     pub(crate) creator: SessionId,
@@ -53,10 +53,10 @@ pub(crate) struct RareFields {
     pub(crate) deadline: ExpirySetting<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
-    /// Storage for two values, of which no inode needs both. Read it through these functions:
+    /// The meaning depends on the kind of the inode, so read this field through these functions:
     ///
-    /// * [`Inode::replace_if`], unless the inode is a directory: the precondition of its next rename.
-    /// * [`Inode::moved`], for a directory: the last entry that moved the directory.
+    /// * For a directory, [`Inode::moved`]: the last log entry that moved the directory.
+    /// * For any other inode, [`Inode::replace_if`]: the precondition of its next rename.
     pub(crate) replace_if: Option<LogIndex>,
 }
 
@@ -145,8 +145,8 @@ impl Inode {
         self.rare.get().deadline.get()
     }
 
-    /// Whether the inode has its deadline from a folder for temporary files. Such a deadline ends when the inode is
-    /// moved out of the folder.
+    /// Whether the inode has its deadline from a *folder for temporary files*: a directory whose files expire unless
+    /// they are moved out of it.
     pub(crate) fn expires_inside(&self) -> bool {
         self.rare.get().deadline.inside().is_some()
     }
@@ -158,8 +158,8 @@ impl Inode {
         }
     }
 
-    /// Whether the inode is a folder for temporary files. [`ExpirySetting::inside`] covers both words that make a
-    /// directory such a folder, `inside` and `unchanged`.
+    /// Whether the inode is a folder for temporary files: its default time to live has a form such as `1h inside` or
+    /// `1h unchanged`. [`ExpirySetting::inside`] covers both forms.
     pub(crate) fn is_temporary_folder(&self) -> bool {
         self.default_ttl_ns().inside().is_some()
     }
@@ -189,7 +189,7 @@ impl Inode {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
 
-    /// Record that the entry `index` has [moved](Inode::moved) this directory.
+    /// Record that the log entry `index` has [moved](Inode::moved) this directory.
     pub(crate) fn mark_moved(&mut self, index: LogIndex) {
         self.rare.update(|rare| rare.replace_if = Some(index));
     }

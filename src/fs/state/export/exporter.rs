@@ -68,7 +68,7 @@ impl State {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
-        // The formats without this counter leave it at 0, and their exports have no item for it.
+        // The counter for the fencing tokens of locks. Older formats leave it at 0, and export no item for it.
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
         let lifetimes = self.lifetimes.iter().map(|(id, ns)| (*id, *ns));
         let corrections = self.corrections.iter().map(|(ino, correction)| (*ino, *correction));
