@@ -1,10 +1,12 @@
-//! Finds out whether a program's thread has finished a short piece of kernel code in which it cannot sleep, a
-//! *section*. The mount needs that to know when one of its replies has taken effect in the kernel.
+//! Finds out when a reply of the mount has taken effect in the kernel, by watching the thread that gets the reply.
 //!
-//! For example, a thread sleeps until the mount replies to its request. The reply wakes the thread, which then stores
-//! the reply in the kernel's caches. That section takes microseconds, but the thread may get no processor for a long
-//! time, and the kernel does not report when the thread is done. From the wake-up to the end of the section, the thread
-//! is *awake*, and stays in the kernel. So each of these proves that it has left the section:
+//! A program's thread sleeps until the mount replies to its request. The reply wakes the thread, which then stores the
+//! reply in the kernel's caches. Such a short piece of kernel code, in which a thread cannot sleep, is a *section*. It
+//! takes microseconds, but the thread may get no processor for a long time. The kernel does not report when the thread
+//! is done.
+//!
+//! From the wake-up to the end of the section, the thread is *awake*, and stays in the kernel. So each of these proves
+//! that it has left the section:
 //!
 //! * The thread has slept again.
 //! * The kernel's timer interrupt has found the thread in user mode.

@@ -61,10 +61,10 @@ impl Replayed {
         self.entry(self.call.mounted.replay.new_placeholder(kind)).await
     }
 
-    /// Let the process create, remove or rename a name, but only one of the shown names. A success changes nothing in
-    /// the cluster, but the kernel unlinks or moves, in its own cache, the inode that its lookup has found. For a shown
-    /// name, the mount has chosen an inode for which that is harmless. Any other name leads to its present inode, which
-    /// programs may be using.
+    /// Let the process create, remove or rename a name, if it is one of the shown names.
+    ///
+    /// After a success, the kernel unlinks or moves the name's inode in its own cache. For a shown name, the mount has
+    /// chosen an inode for which that is harmless. Any other name leads to an inode that programs may be using.
     pub fn permit_name_change(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
         let is_shown = self.call.mounted.replay.shown(parent, &translate::name(name)?).is_some();
         if is_shown { Ok(()) } else { Err(Errno::ESTALE) }
@@ -83,8 +83,9 @@ impl Replayed {
         Ok(())
     }
 
-    /// `getattr`. `number` is the kernel's node id. The root's id means the directory that is at the mounted path now.
+    /// `getattr`. `number` is the kernel's id of the inode.
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
+        // If a subdirectory is mounted, this looks up the mount's root again: another directory may be at its path now.
         let ino = self.call.current_ino(number).await?;
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
         Ok(Reported { attributes: with_a_link(found), caller: self.call.caller() })

@@ -4,9 +4,10 @@
 //! deadlock. So when another client changes a cached name, this mount waits until the name has expired. Only then does
 //! it confirm that it has heard of the change, which lets the change complete.
 //!
-//! Meanwhile the name is *in doubt*. Before the kernel uses a cached name, it needs the attributes of the parent, to
-//! check the permissions. For a name in doubt, the mount makes the kernel request those attributes, and
-//! [delays its reply](crate::operations::paths) until the name has proved right, or has expired.
+//! Meanwhile the name is *in doubt*: it may be wrong, so the mount holds up its use. That is possible because the
+//! kernel needs the parent's attributes for a permission check before it uses a cached name. The mount makes the kernel
+//! request those attributes, and [delays its reply](crate::operations::paths) until the name has proved right, or has
+//! expired.
 //!
 //! A [*grant*](super::grants) records that the reply to a lookup has let the kernel cache a name. To know when the
 //! grant expires, the mount must know when the cache time has begun:
@@ -168,9 +169,9 @@ impl CachedNames {
     /// of these directories, so that it requests them before it uses one of the names.
     pub fn prepare_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
-        // This overwrites no pending grants: the proxy awaits `wait_for_touched` before it calls this method again.
+        // This overwrites no pending grants: `wait_for_touched` is always awaited before the next call of this method.
         *awaited = grants_of_names(grants, objects);
-        // If anything may change, all names are in doubt already, and the policy has nothing to learn.
+        // `None` means that anything may change. All names are then in doubt already, and the policy learns nothing.
         let Some(objects) = objects else { return Vec::new() };
         // The change must wait for the awaited names, so stop caching names in their directories.
         for id in awaited {
@@ -229,8 +230,10 @@ impl CachedNames {
         }
     }
 
-    /// Apply the replies about these grants that their threads have processed. The key of `first_looks` is a request:
-    /// its thread, and when it arrived.
+    /// Look in `/proc` for proof that the threads have processed their replies about these grants. With the proof, a
+    /// grant gets its expiry, or ends if the reply was to a change of its name.
+    ///
+    /// The key of `first_looks` identifies a request: its thread, and when it arrived.
     fn look_for_proofs(&self, ids: &[GrantId], first_looks: &mut HashMap<(u32, Instant), FirstLook>) {
         let requesters = self.grants().awaiting_proof(|id| ids.contains(id));
         for requester in requesters {

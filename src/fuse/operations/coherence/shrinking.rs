@@ -37,15 +37,15 @@ impl Call {
         };
 
         self.wait_for_replies_with_larger_size(ino).await;
-        // Some values, such as a new mode, reach the copy only by a reply. A refresh would make the kernel discard such
-        // a *protected* reply if its thread has not processed it yet. So wait for the protected replies, and then take
-        // the lock for updates of the copy. There is no lock if the kernel does not know the inode.
+        // A refresh makes the kernel discard the replies that other threads have yet to process. But some replies are
+        // *protected*: they bring a value, such as a new mode, that no notification can bring. So wait for those
+        // replies, and then take the lock for updates of the copy. `None`: the kernel does not know the inode.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
         self.wait_for_updates_by_others(ino).await;
 
         // The refresher's `statx` is answered with these attributes. Read them only now, because this mount may have
-        // changed the file during the waits. The `statx` begins after such a change, so the kernel would not discard
-        // the reply, even if the reply had the attributes from before the change.
+        // changed the file during the waits. The kernel would accept outdated attributes, because the `statx` begins
+        // after that change.
         let found = self.attributes(ino).await?;
         if let Some(pages) = self.inodes().note_attributes_then(&found, begin_refresh_if_needed) {
             let caller = self.caller();
