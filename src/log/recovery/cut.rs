@@ -27,9 +27,9 @@ const TORN_COPIES_MAX: usize = 4;
 /// Punching a hole instead would release the blocks. Another program could then fill the disk, and the log's next
 /// append would fail.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
-    // `used_end` is the end of the written bytes that the scan has recognized. If a torn header does not show the
-    // length of its record, `used_end` does not include that record. Then only its header is overwritten. That
-    // suffices, because the scan has found no valid header in the bytes behind it.
+    // Overwrite up to `used_end`, the end of the last record that the scan has found, but at least one header. The
+    // minimum is for a torn header without a usable length, whose record `used_end` does not include. The rest of that
+    // record can stay, because the scan has found no valid header in it.
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
     // The copy has zeros where the disk cannot read. The offsets of those places are not needed here.

@@ -48,8 +48,8 @@ pub struct Memory {
     pub imports: BTreeMap<u64, QueuedImport>,
     /// All *segments*, the files of the log, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// The segments whose files were lost by the time the writer finished (*sealed*) them. The next start would not
-    /// find their content.
+    /// The segments whose files another program has deleted, replaced or truncated before the writer finished
+    /// (*sealed*) them. The next start would not find their content.
     pub lost_before_seal: BTreeMap<u32, Loss>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
@@ -76,6 +76,7 @@ pub struct Memory {
     pub durable_next: u64,
     /// The error that has closed the log for writing.
     pub failed: Option<Arc<StorageError>>,
+    /// The callbacks that get that error.
     pub on_failure: Vec<OnFailure>,
     /// The writer waits for work without a time limit. So whoever changes `committed` must wake it for the next mark.
     pub is_writer_idle: bool,
@@ -201,8 +202,8 @@ impl Memory {
         Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
     }
 
-    /// Whether the writer must write a mark although no job is queued. That is so if the committed point has changed,
-    /// or if no record says yet how far the last sync went (`has_unproven_sync`).
+    /// Whether the writer must write a mark although no job is queued. A mark records two facts: the committed point,
+    /// and how far the last sync went. `has_unproven_sync` means that no record has the second fact yet.
     pub(super) fn needs_mark(&self, has_unproven_sync: bool) -> bool {
         has_unproven_sync || self.is_committed_changed
     }
