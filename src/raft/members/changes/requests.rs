@@ -109,8 +109,8 @@ impl MembershipView {
     /// Check the promotion of a learner to a voter.
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_promotable(node)?;
-        // A majority of the future voters must have, or be able to fetch, the bodies that witnesses have freed. `None`:
-        // the learner replaces no member.
+        // Witnesses free older file data. A majority of the future voters must have that data, or be able to fetch it.
+        // `None`: the learner replaces no member.
         self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
@@ -118,7 +118,7 @@ impl MembershipView {
     pub(super) fn must_be_promotable(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_member(node)?;
         self.must_not_be_changing()?;
-        // `started` has the members of which the replicated state has recorded a start.
+        // A member is in `started` once the replicated state has recorded a start of its process.
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }

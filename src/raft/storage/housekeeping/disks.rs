@@ -21,8 +21,7 @@ impl Housekeeping {
     /// round, and gets that of this one.
     pub(super) fn measure_disk(&self, last: &mut LastRounds) {
         let is_full = self.parts.disks.is_full();
-        // A witness is a node that votes, but frees the data of files early. Only a witness has a *horizon*, the log
-        // index up to which it frees that data.
+        // Only a *witness*, a voter that frees the data of files early, has a `horizon`.
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (last.is_full, is_full) {
             (false, true) if is_witness => {
@@ -59,11 +58,13 @@ impl Housekeeping {
         }
 
         let voters = Voters::of(&metrics.membership_config);
+        // Request a transfer if this disk is full, and a majority has space. After a failed attempt, requests fail for
+        // a while.
         let bytes_in_flight = 0;
         let is_requested_here = disks.decide(&voters, bytes_in_flight) == Decision::Transfer
             && disks.request_transfer() == TransferAttempt::Running;
-        // The check before each proposal can request a transfer too. That check also counts the bytes in flight, so it
-        // may find the disk full although this round does not.
+        // A proposal may have requested a transfer too. Its check also counts the bytes of the proposals in flight, and
+        // so may find the disk full although this round does not.
         let must_transfer = is_requested_here || disks.is_transferring();
         // The successor must be a voter that has responded within `SILENT_AFTER`, and has space.
         if must_transfer && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node)) {
@@ -74,8 +75,8 @@ impl Housekeeping {
         }
     }
 
-    /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because
-    /// reclaiming takes long, and the disk may become full meanwhile.
+    /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because a
+    /// round that frees the space of unused data takes long, and the disk may become full meanwhile.
     ///
     /// Only the refilling runs in tokio's pool for blocking work. The check opens no file, and runs on this thread. If
     /// the frequent checks used the pool, a thread of the pool would never be idle long enough to end.
