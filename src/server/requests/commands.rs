@@ -47,12 +47,12 @@ impl Server {
         deadline: Instant,
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
-        // Each command needs some minimum format of the state, and the cluster's format rises with upgrades.
+        // The *format* of the state decides which commands the cluster may use. Upgrades raise the format.
         let is_too_new = || request.command.format() > replica.state().format();
-        // A command may only seem too new, because this node lags. For example, a new cluster sets its format in one
-        // entry, and opens the client's session in a later one, and this node has applied neither. So wait for the
-        // entry that opened the session, whose index is the number of the session, and test the format again below.
+        // This node may lag, and still have an old format. A new cluster, for example, raises its format just before it
+        // opens the first session. So catch up with the client's session, and test the format again below.
         if is_too_new() {
+            // The id of a session is the index of the entry that has opened it.
             let session_entry = fs::LogIndex(request.session.0);
             let is_applied = replica.wait_applied(session_entry, self.shorten_if_lagging(deadline)).await;
             if !is_applied {
@@ -69,11 +69,11 @@ impl Server {
         if is_too_new() {
             return Ok(Err(Refusal::Unsupported));
         }
-        // The leader's cluster time is at least this node's, so the leader would refuse this command as late. Refuse it
-        // here, which saves an idle client a round trip. A large body goes on, because the leader keeps it for the
-        // client's next try.
+        // A command that is late here is late at the leader too, whose cluster time is at least this node's. Refusing
+        // the command here saves an idle client a round trip.
         let now = replica.state().cluster_time();
         let is_late = client_time.is_some_and(|time| time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0);
+        // A late command with a large body still goes to the leader, which keeps the body for the client's next try.
         if is_late && ConnectionKind::of(&body) == ConnectionKind::Small {
             return Err(TryError::Late);
         }
@@ -138,13 +138,12 @@ impl Server {
     }
 
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
-    /// leader's last response (`links.heard`). The client sends that time with its next commands, as `client_time`. The
-    /// body is empty while the cluster's format is too old to refuse late commands. That refusal came in the same
-    /// format as `Command::Barrier`.
+    /// leader's last response. The client sends that time with its next commands, as `client_time`.
     pub(crate) fn time_as_body(&self) -> Bytes {
         let state = self.inner.replica.state();
-        let has_barriers = state.format() >= Command::Barrier.format();
-        let own_time = if has_barriers { Some(state.cluster_time()) } else { None };
+        // Late commands are refused only from the format of `Command::Barrier` on. Before that, the body is empty.
+        let refuses_late_commands = state.format() >= Command::Barrier.format();
+        let own_time = if refuses_late_commands { Some(state.cluster_time()) } else { None };
         let leader_time = *self.inner.leader.links.heard.lock();
         let newest = own_time.max(leader_time);
         newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
