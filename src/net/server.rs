@@ -88,7 +88,7 @@ pub trait Handler: Send + Sync + 'static {
         true
     }
 
-    /// Called when a node that has connected here tells this process that it may never take part in the cluster.
+    /// Called when a calling peer rejects this process, which may then never take part in the cluster.
     fn expelled(&self, _rejection: Rejection) {}
 
     /// Check a calling peer, in its handshake and again at each request. `Err`: this [`Start`] of the peer may never
@@ -315,8 +315,8 @@ impl<H: Handler> Server<H> {
             let (frame, bytes_permit) =
                 self.read_request(&mut read, prelude, &connection.caller, &connection.request_bytes).await?;
 
-            // A calling peer checks the admission of this node too, after it has got the response to its handshake. If
-            // it rejects this node, it sends the rejection as a request. That ends the connection.
+            // Admission is checked in both directions. A calling peer checks this node only after it has got the
+            // response to its handshake. So the peer's rejection arrives as a request.
             if frame.message.kind == KIND_REJECTED && is_peer {
                 let report = |rejection| self.handler.expelled(rejection);
                 return Err(handshake::report_rejection(&frame.message.header, report));
@@ -337,9 +337,9 @@ impl<H: Handler> Server<H> {
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             self.spawn_request(&connection, call, frame.message);
             if is_large {
-                // Let the task of this request begin before the next one is spawned, because tokio runs the newest task
-                // first. The order matters to a mount with write-behind, which sends several numbered entries at once.
-                // An entry that overtakes another is refused, and must be sent again.
+                // tokio runs the newest task first, so let this request's task begin before the next one is spawned.
+                // The order matters to a mount with write-behind, which sends several numbered commands at once. A
+                // command that overtakes another is refused, and must be sent again.
                 tokio::task::yield_now().await;
             }
         }
@@ -416,13 +416,10 @@ impl<H: Handler> Server<H> {
         Ok((frame, permit))
     }
 
-    /// Returns when a client that sends no request from now on should be disconnected:
+    /// Returns when an idle client should be disconnected. Normally that is after [`CLIENT_IDLE`].
     ///
-    /// * after [`CLIENT_IDLE`], in any case;
-    /// * after [`CLIENT_IDLE_CROWDED`], as soon as another client is refused for lack of a place while this client has
-    ///   no call in progress.
-    ///
-    /// `calls` is the budget for the calls of this client.
+    /// After [`CLIENT_IDLE_CROWDED`], the client must also give way whenever another client is refused for lack of a
+    /// place. A client with a call in progress need not give way. `calls` is the budget for this client's calls.
     async fn idle_timeout(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
