@@ -111,7 +111,7 @@ impl Walk {
         self.levels.push(Level::new(directory));
     }
 
-    /// Mark an inode that a change has used. That counts only for the first change of a listed file.
+    /// Record that the program has changed an inode. Only listed files count, and each of them only once.
     pub fn mark_changed(&mut self, ino: Ino, now: Instant) {
         if let Some(level) = self.levels.iter_mut().rfind(|level| level.unchanged.contains(&ino)) {
             level.unchanged.remove(&ino);
@@ -120,15 +120,15 @@ impl Walk {
         }
     }
 
-    /// Predict what follows a change, which needs the inodes `needed`. `None`: no walk is recognized yet, or the change
-    /// is not part of it, because it needs none of the listed files that are still unchanged.
+    /// Predict what follows a change that needs the inodes `needed`. `None`: no walk is recognized yet, or the change
+    /// is not part of the walk.
     pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
-        // Find the highest level at which the program has left subdirectories with most of their files changed. Nothing
-        // suggests that the program changes anything above that level, so predict only from there down.
+        // The evidence of a walk is a level whose finished subtrees are mostly changed. Nothing suggests that the
+        // program changes anything above the highest such level, so predict only from there down.
         let top = self.levels.iter().position(|level| level.finished_subtrees.are_mostly_changed())?;
         let levels = &self.levels[top..];
-        let needs_listed_file = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));
-        if !needs_listed_file {
+        let is_part_of_walk = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));
+        if !is_part_of_walk {
             return None;
         }
 

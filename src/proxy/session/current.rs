@@ -106,9 +106,9 @@ impl CurrentSession {
         let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
         session.is_registered.store(has_succeeded, Relaxed);
 
-        // Mark the sequence number as complete, even if the outcome is unknown, because a late registration does no
-        // harm. If `sequence` were only dropped, the session would record that this command may still arrive. Its lock
-        // commands would then wait until that is no longer possible, as they must after an unlock that may arrive late.
+        // Dropping `sequence` would mean that this command may still arrive. Later lock commands would then wait until
+        // it cannot, because it might be an unlock. A late registration does no harm, so complete the sequence number
+        // even if the outcome is unknown.
         sequence.complete();
     }
 
