@@ -10,21 +10,19 @@
 //! leader could be elected while promises last. This module closes them:
 //!
 //! * **A leader steps down.** It has no voter lease of its own, so it could vote for another node at once. It could
-//!   also campaign: its followers would vote for it, since their voter lease only excludes other nodes, and that vote
-//!   would end their voter lease (openraft, `handle_vote_req`). So a node neither votes nor campaigns before its
-//!   promises have ended.
+//!   also campaign, and its followers would end their voter lease by voting for it: that lease only excludes other
+//!   nodes (openraft, `handle_vote_req`). So a node neither votes nor campaigns before its promises have ended.
 //! * **A leader restarts**, and has forgotten what it has promised. So each restarted voter waits for one voter lease.
-//! * **A request for votes is delayed.** A leader can *hand over*: it ends its promises early, and tells the voters
-//!   that it transfers leadership. The successor marks its request for votes as a transfer, which lets the voters
-//!   ignore their voter lease. But the mark does not name the leader that has handed over. Suppose that node 1 hands
-//!   over to node 2, whose request is delayed, and node 3 is elected instead. The request must not break the voter
-//!   lease that now protects node 3. So each voter remembers which leader has handed over, and honors the mark only
-//!   while it still follows that leader.
+//! * **A request for votes is delayed.** A leader can *hand over*: it ends its promises early, and tells the voters so.
+//!   The successor then marks its request for votes as a transfer, which lets the voters ignore their voter lease.
+//!
+//!   Suppose that node 1 hands over to node 2, whose request is delayed, and node 3 is elected instead. The late
+//!   request must not break the voter lease that now protects node 3, but its mark does not name node 1. So each voter
+//!   remembers which leader has handed over, and honors the mark only while it still follows that leader.
 //! * **A sole voter elects itself** at once, without a request that anybody could refuse (openraft,
-//!   `ElectionDeadline`). Suppose that the leader, node 1, has just made node 2 the only voter: the promises of node 1
-//!   may still last. So may those of a sole voter's own process before a restart. So a node waits as long before it
-//!   votes for itself as before it votes for any other node. Cost: when the only node is replaced, changes wait for one
-//!   voter lease.
+//!   `ElectionDeadline`). But promises may still last: those of a leader that has just made this node the only voter,
+//!   or the node's own from before a restart. So a node waits as long before it votes for itself as before it votes for
+//!   any other node. Cost: when the only node is replaced, changes wait for one voter lease.
 
 use crate::base::types::{LeaderId, SharedMetrics, Types, Vote};
 use keelfs_base::bugs::{self, Bug};

@@ -7,8 +7,8 @@
 //! A peer's state contains only committed entries, so it may replace anything here. This node keeps its vote, and the
 //! entries of its log that continue that state. It stores the state in three steps, after each of which it may crash:
 //!
-//! 1. It fetches the bodies to which the state refers. After a crash, the Raft snapshot is still damaged, and the
-//!    repair begins again.
+//! 1. It fetches the *bodies* to which the state refers. They hold the data of files, which is stored in the log and
+//!    not in the state. After a crash, the Raft snapshot is still damaged, and the repair begins again.
 //! 2. It writes the new Raft snapshot. After a crash, the next start finds that snapshot with its bodies, and does
 //!    step 3 itself ([`purge_unusable`](crate::storage::entries::purge_unusable)).
 //! 3. It purges its log, if the log does not lead up to the new Raft snapshot.
@@ -174,8 +174,9 @@ async fn fetch_from(
     let ignore_progress = |_| ();
     // The bodies of all entries are checked, from the first one on.
     let from = LogIndex(0);
-    // The peers go on applying entries, which may delete or overwrite a file of `state`. A peer then reports the file's
-    // bodies as dead. They may stay missing, because this node applies the same entries before it serves a read.
+    // A body is *dead* if a peer reports that no file uses it any more: an entry after `state` has deleted or
+    // overwritten that data. Dead bodies may stay missing, because this node applies that entry before it serves a
+    // read.
     let dead = fetcher.fetch_missing(&state, retention, from, maybe_uncommitted, ignore_progress).await?;
 
     let first_needed = retention.first_needed(&state);

@@ -1,8 +1,9 @@
 //! The cluster time at which a leader's term begins.
 //!
-//! The cluster time advances only when a leader stamps an entry with it. Usually a new leader continues from the time
-//! of the last stamp that it has applied. But if all nodes have had no power for an hour, that time is an hour old, and
-//! files would expire an hour late.
+//! Files expire by the *cluster time*, a monotonic clock that only leaders advance. A leader writes that time into each
+//! entry that it proposes, as the entry's *stamp*. Usually a new leader continues from the last stamp that it has
+//! applied. But if all nodes have had no power for an hour, that stamp is an hour old, and files would expire an hour
+//! late.
 //!
 //! Only wall clocks run during such a *downtime*, and one wrong clock must not expire files early. So the leader asks
 //! each voter what the cluster time would be by now ([`crate::members::downtime`]), and continues from the latest time

@@ -10,8 +10,9 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! *Witnesses* vote, but free the file data that enough other nodes, the *data nodes*, have. They need one more rule.
-//! Suppose that the voters are the leader, a data node that is far behind, and a witness:
+//! Witnesses need one more rule. A *data node* keeps all file data. A *witness* votes too, but keeps file data only
+//! until enough data nodes have it. Suppose that the voters are the leader, a data node that is far behind, and a
+//! witness:
 //!
 //! 1. The witness may free data only when both data nodes have it. So its disk becomes full.
 //! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.

@@ -94,12 +94,13 @@ impl Rewriter<'_> {
     /// Scan and rewrite in turns, until no rewrite is due.
     async fn round(&mut self) -> io::Result<()> {
         loop {
-            // Later scans tell from these records which files are no longer written.
+            // Remember the applied index and the time, so that later scans can tell which files are no longer written.
             self.record_applied();
             // A witness lacks the data that a rewrite copies.
             if self.replica.is_witness() || self.would_fill_witness() {
                 return Ok(());
             }
+            // The scan returns only the rewrites of an evacuation. It stores the windows for `rewrite_windows`.
             let evacuation = self.scan_if_due();
             for rewrite in evacuation {
                 self.rewrite(rewrite, Pace::EVACUATION).await?;

@@ -90,10 +90,11 @@ impl Connection {
         }
     }
 
-    /// If the peer is a witness, which does not keep the data of files (the *bodies* of entries), send it the
-    /// *horizon*: the index up to which it needs no bodies. That also tells the peer that it is a witness. The Raft
-    /// snapshot that follows may not say so, because it may be from before the witness was added. Without this message,
-    /// the witness would then fetch all bodies like a data node.
+    /// Tell a *witness* that it is one, so that it does not fetch all file data along with the Raft snapshot. The
+    /// snapshot itself may not say so, because it may be from before the witness was added.
+    ///
+    /// A witness keeps the data of files (the *bodies* of entries) only until enough other nodes have it. The message
+    /// contains the *horizon*: the index up to which a witness needs no bodies.
     async fn send_horizon(&self) -> Rpc<()> {
         let state = self.parts.published.state();
         if !state.is_witness(self.node) {
