@@ -36,8 +36,8 @@ impl Snapshot {
             if from == to { Destination::FormerPath { snapshot: self.entry.index } } else { Destination::OtherPath };
         let plan = plan_for_directory(&live, source, found, to, existing).await?;
 
-        // A restore of the missing names needs none of these checks. It replaces nothing, and it leaves out the names
-        // that would damage a database, instead of failing.
+        // Refuse a restore that would destroy more than the user intends, or damage a database. `Keep` needs no such
+        // checks: it replaces nothing, and leaves out the names that would damage a database.
         if existing != Existing::Keep {
             match &plan {
                 Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
@@ -110,9 +110,6 @@ async fn plan_for_directory(
 
 /// Selects the files that the restore replaces or deletes. A program that has such a file open does not see the
 /// restored one, so the caller asks which mounts still use these files, and warns the user.
-///
-/// The filter selects what was `found` at the target. If the source returns to its former path, the filter also selects
-/// the inode that the source had in the live tree. `within` selects an inode with all that is or was below it.
 fn deleted_files_filter(
     plan: Option<&Plan>,
     source: Attributes,
@@ -120,9 +117,11 @@ fn deleted_files_filter(
     destination: Destination,
 ) -> DeletedFilesFilter {
     let mut filter = plan.map(|plan| plan.deleted_files_filter(destination.is_former_path())).unwrap_or_default();
+    // `within` selects an inode with all that is or was below it.
     if let Some(found) = found {
         filter.within.push(found.ino);
     }
+    // The source's original in the live tree may have been deleted before the restore, and still be open.
     if destination.is_former_path() {
         filter.within.push(source.ino.live());
     }
