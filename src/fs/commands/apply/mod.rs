@@ -12,11 +12,8 @@
 //! request may be executed when it arrives again:
 //!
 //! * `TooManyOutstanding`: the session keeps too many results already.
-//! * `Delegated`: another mount has something that the request needs, and can be made to give it up. Along with the
-//!   refusal, the state records that somebody waits for that mount, which is called a *recall*. There are two cases:
-//!   * The mount's delegation for write-behind has an inode, or reserves space in a quota. After the recall, the mount
-//!     returns its delegation.
-//!   * The mount holds a lock, but has long been silent. After the recall, the leader ends the mount's session.
+//! * `Delegated`: another mount has something that the request needs, and can be made to give it up. The state then
+//!   records a *recall*, which says that somebody waits for that mount.
 
 mod dispatch;
 
@@ -148,6 +145,9 @@ impl State {
     }
 
     /// Execute a request that has no kept result. Each `?` here returns `Delegated`, which is not kept.
+    ///
+    /// A *delegation* lends inodes to a mount for write-behind, and reserves space for it in quotas. If the request
+    /// needs either, the delegation is recalled, and the mount then returns it.
     fn execute_and_keep_result(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
         let command = &request.command;
         self.recall_and_refuse_if_any(self.conflicts(command))?;
@@ -163,9 +163,10 @@ impl State {
         outcome
     }
 
-    /// A lock may have been refused because of a lock of an overdue mount: one that has been silent beyond the lifetime
-    /// of its session. Such a session lives on only while no other client needs what it holds. In that case, record the
-    /// need by a recall, so that the leader ends the session, and refuse the request only for the moment.
+    /// If an *overdue* mount holds the conflicting lock, recall that mount, and refuse the request only for the moment.
+    ///
+    /// An overdue mount has been silent beyond the lifetime of its session. The session lives on only while no other
+    /// client needs what it holds. So after the recall, the leader ends the session.
     fn recall_overdue_lock_holder(&mut self, request: &Request) -> Result<(), Refusal> {
         let Command::Lock { ino, owner, range, mode, pid, .. } = &request.command else { return Ok(()) };
         let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
