@@ -2,14 +2,6 @@
 //!
 //! Another client may replace the range between these two steps, and the log may then free the old bytes. The read is
 //! then repeated with a newer state.
-//!
-//! The first state comes from [`Reader::with_state`], which needs two facts about the read:
-//!
-//! * Its *blockers*. A mount with write-behind may have unsent changes of the file, under a delegation. The read must
-//!   wait until such delegations have ended.
-//!
-//! * Its *dependencies*, the objects whose change would outdate the bytes. A client may cache the bytes only if the
-//!   response lists them.
 
 use super::queries::answer;
 use super::reader::{ReadOptions, Reader};
@@ -29,9 +21,15 @@ impl Reader {
     pub(crate) async fn read(&self, range: FileRange, options: ReadOptions) -> Tried<(LeasedHead, Bytes)> {
         self.must_be_data_node()?;
 
-        // Listing the extents of the range may be slow, and `with_state` may run its two functions several times. So
-        // those functions only take the state, and ask about an empty range of the file, which has the same version,
-        // blockers and dependencies as the real range. `read_from` lists the extents afterwards.
+        // Get a state that is fresh enough. For that, `with_state` needs two facts about the read:
+        //
+        // * Its *blockers*: the delegations under which a mount with write-behind may have unsent changes of the file.
+        //   The read waits until these delegations have ended.
+        // * Its *dependencies*: the objects whose change would outdate the bytes. A client may cache the bytes only if
+        //   the response lists these objects.
+        //
+        // `with_state` may ask several times, and listing the extents of the range may be slow. So ask about an empty
+        // range, which has the same version, blockers and dependencies as the real one.
         let empty = content_query(FileRange { length: 0, ..range });
         let blockers = |state: &State| state.blockers(&empty, options.holder);
         let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
@@ -92,8 +90,8 @@ pub(super) fn content_query(FileRange { ino, offset, length }: FileRange) -> Que
 
 /// Run a [`content_query`], which says where the bytes of a range are.
 pub(super) fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    // `state.answer` computes the answer. The free function `answer` does the same, but for a query for content it
-    // first hands the node's other tasks to another thread. That is worth its cost only for a range with many extents.
+    // `answer` first moves the node's other tasks to another thread, and then calls `state.answer`. The move is worth
+    // its cost only for a range with many extents.
     let is_slow =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
     let found = if is_slow { answer(state, query) } else { state.answer(query) };

@@ -70,16 +70,17 @@ impl ScopedClient<'_> {
     /// Answer one request. Returns the response and its body. `Err` is the reason for refusing the whole message.
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.scoped.server;
-        // A command may come with the newest cluster time that the client knows, by which the leader refuses late ones.
+        // A command may come with the newest cluster time that the client knows. The leader uses that time to refuse a
+        // command that arrives too late.
         let (request, client_time) = request.without_time();
         let response = match request {
             // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
                 let tried = self.submit(request, body, client_time, deadline(wait_ms)).await;
-                // A result would be `uncertain` if an earlier try might have executed the command. That cannot happen
-                // here, because the node makes no further try after an unknown outcome. The body tells the client the
-                // cluster time, for its next commands.
+                // The node never tries again after an unknown outcome. So no earlier try can have executed the command,
+                // and the result is not `uncertain`.
                 let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
+                // The body tells the client the cluster time, for its next commands.
                 return Ok((respond::<Submit>(executed), server.time_as_body()));
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
@@ -114,8 +115,8 @@ impl ScopedClient<'_> {
                 return Ok(self.pass_on(AwaitLocks { session: NO_SESSION, ..wait }.into(), body).await);
             }
 
-            // These requests are harmless, except for the cases above. `GetOrphans` does reveal the inode numbers of
-            // *orphans* (deleted files that may still be open) outside the directory. That is necessary, because an
+            // These requests are harmless, unless an arm above has matched. `GetOrphans` does reveal the inode numbers
+            // of *orphans* (deleted files that may still be open) outside the directory. That is necessary, because an
             // orphan is freed only when all sessions have reported that they do not use it.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
@@ -128,7 +129,7 @@ impl ScopedClient<'_> {
             | Request::GetFormat(_)
             | Request::GetClock(_) => return Ok(self.pass_on(request, body).await),
 
-            // A client can use only its own views.
+            // A *view* is the state at one log index, which a node keeps for a backup. A client can use only its own.
             Request::KeepView(keep) => self.keep_view(keep).await,
             Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),
