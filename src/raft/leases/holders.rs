@@ -42,11 +42,11 @@ struct Holder {
 }
 
 impl Holders {
-    /// Give a node that has heard the entries up to `heard` a lease until `until`, or extend its lease, unless the node
-    /// cannot keep up. Returns the end of its lease, which is `now` if it has none.
+    /// Give a node a lease until `until`, or extend its lease. A node that cannot keep up gets neither. Returns the end
+    /// of the node's lease, which is `now` if it has none.
     ///
-    /// `log_end` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry,
-    /// so it needs to hear only later ones.
+    /// `heard` is the last entry that the node has heard, and `log_end` is the last entry of the leader's log. A new
+    /// holder answers nothing before it has applied `log_end`, so it needs to hear only later entries.
     pub fn renew(&mut self, id: HolderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
         self.remove_ended(log_end, now);
 

@@ -71,11 +71,11 @@ enum Examination {
     NeedsPreview,
 }
 
-/// Which received entries a state lacks, of those that may touch an answer.
+/// Whether a state is new enough to answer a read. Only the received entries that may touch the read's objects matter.
 pub enum Missing {
-    /// The answer from that state is up to date.
+    /// The state has all those entries.
     Nothing,
-    /// This is the last of them.
+    /// The state lacks some of those entries. This is the index of the last one.
     UpTo(u64),
     /// The state is older than the published one, and the entries between the two are forgotten here.
     StateTooOld,
@@ -106,8 +106,8 @@ impl Preview {
 
 impl Touches {
     /// Begin at the start of the node, whose log ends with `received`. The entries up to `received` are never examined,
-    /// although some may be unapplied. That is safe, because the node needs a new lease, and then answers nothing
-    /// before it has applied all entries that the leader had when it gave the lease.
+    /// although some may be unapplied. That is safe, because a node that has just started needs a new lease. Before it
+    /// answers under that lease, the node applies all entries that the leader had when it gave the lease.
     pub fn starting_after(received: Option<EntryId>) -> Touches {
         Touches { received, ..Touches::default() }
     }

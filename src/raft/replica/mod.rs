@@ -84,7 +84,8 @@ pub struct ReplicaInner {
     pub(super) append_queue: AppendQueue,
     /// Sends the state to peers whose Raft snapshots are damaged.
     pub(super) exports: Exports,
-    /// The bodies that are being repaired, or could not be repaired recently ([`Replica::repair_body`]).
+    /// The bodies that are being repaired, or could not be repaired recently ([`Replica::repair_body`]). Maps the index
+    /// of each to the time until which no further repair begins.
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
     pub(super) last_verdict: parking_lot::Mutex<Option<SnapshotVerdict>>,
     /// Limits the proposals in flight, with one permit for each byte.
@@ -107,11 +108,12 @@ pub struct ReplicaInner {
     pub(super) voter_lease: Duration,
 }
 
-/// The last command that creates a snapshot of the tree, kept so that the leader need not compute its *verdict* twice.
-/// The verdict says whether memory and disks have room for the snapshot, and can take long to compute.
+/// The last request to create a snapshot of the tree, not counting scheduled snapshots. Its command contains the
+/// leader's *verdict*: whether memory and disks have room for the snapshot.
 ///
-/// The command is proposed a second time if mounts with write-behind must first send their queued changes. These mounts
-/// pause until the second proposal, so it must be quick.
+/// The leader may propose the same request twice, because mounts with write-behind must first send their queued
+/// changes. These mounts pause until the second proposal. A verdict can take long to compute, so the second proposal
+/// reuses the first verdict.
 #[derive(Clone)]
 pub(super) struct SnapshotVerdict {
     session: SessionId,

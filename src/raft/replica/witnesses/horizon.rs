@@ -1,10 +1,11 @@
 //! The leader decides here how much file data the witnesses may free, and tells them.
 //!
 //! A [witness](super) votes, but frees the *bodies*, the file data in log entries, up to a log index: the *horizon*.
-//! The other nodes, the *data nodes*, keep their bodies, and each *covers* the entries up to its newest snapshot (in
-//! this file always a Raft snapshot). So that a majority of the disks has each needed body, the data nodes that cover
-//! the horizon must be a majority of the voters. With one witness and two data nodes whose snapshots are at 900 and
-//! 700, the horizon may rise to 700.
+//! The other nodes, the *data nodes*, keep their bodies. A data node *covers* the entries up to its newest snapshot. In
+//! this file, a snapshot is always a Raft snapshot.
+//!
+//! Each needed body must stay on a majority of the disks. So a majority of the voters must be data nodes that cover the
+//! horizon. With one witness and two data nodes whose snapshots are at 900 and 700, the horizon may rise to 700.
 //!
 //! The leader asks the data nodes for the indexes of their snapshots, and proposes an entry with these indexes and the
 //! new horizon. So the state records what each data node covers, also while that node is down.
@@ -45,8 +46,8 @@ impl Replica {
         if !view.committed {
             return Ok(());
         }
-        // Ask only for existing snapshots that the state has not recorded yet. A node begins a new snapshot if it does
-        // not cover the given index, and every node covers `LOG_START`.
+        // A node that does not cover the given index begins a new snapshot. Every node covers `LOG_START`, so here the
+        // nodes only report the snapshots that they have.
         let snapshots = self.newer_snapshots(view, LOG_START).await;
         // The voters may have changed before this lock is taken. The state machine then refuses the proposed entry.
         let _no_change_of_voters = self.horizon_lock.lock().await;
