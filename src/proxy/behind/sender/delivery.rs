@@ -4,8 +4,9 @@
 //! [sender](super) must not give up, and repeats a request without a deadline. A *final answer* either confirms the
 //! request, or is a refusal after which the queue cannot continue.
 //!
-//! Besides changes, a request can carry a *grant*, which asks the cluster to delegate inodes to this client, or the
-//! *return*, which gives them back. The cluster confirms a request with the *status* of the delegation.
+//! The client changes its own copies of the inodes that the cluster has delegated to it. Most requests carry such
+//! changes. A request can also carry a *grant*, which asks for inodes, or the *return*, which gives them all back. The
+//! cluster confirms each request with the *status* of the delegation.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
 //! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
@@ -25,8 +26,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The sender's pause while it has work, such as a delegation. During the pause, changes that nobody waits for are
-/// gathered. If there are none afterwards, the sender asks its node whether another client waits for the return.
+/// How long the sender gathers changes that nobody waits for. A sender that has a delegation but no changes asks its
+/// node at this interval whether another client waits for the return.
 ///
 /// Also the pause before a request is repeated.
 pub(super) const GATHER_TIME: Duration = Duration::from_millis(20);
@@ -46,10 +47,9 @@ impl WriteBehindClient {
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
     pub(super) async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // Further requests may follow only a request that consists of changes. The client copies the delegated inodes
-        // from the status that confirms a grant, and drops its copies on the status that confirms the return. These two
-        // statuses must show no effect of a later request. But they could, because a status describes the delegation
-        // after all entries that have arrived.
+        // Nothing may be streamed behind a grant or the return. The client acts on the status that confirms them: it
+        // copies the granted inodes from that status, or drops its copies. So that status must show no effect of a
+        // later request. But a status describes the delegation after all entries that have arrived.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         // `tries` has one future for each request of `in_flight`, in the same order.
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
