@@ -76,6 +76,8 @@ impl Missing {
             return Ok(missing);
         }
 
+        // Compare each live file with the source at its path. An unchanged file can get its missing hard links back.
+        // Any other file makes the result a mix of old and new.
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
         for (path, found) in &live {
@@ -86,8 +88,8 @@ impl Missing {
             }
         }
 
-        // The remaining name of a file with hard links may also be outside the target, or the file may have changed.
-        // The comparison of paths finds neither, so look for such files by their inode numbers.
+        // The loop above finds a file to link to only if the file is unchanged, and still has a name in the target.
+        // Look for the other files by their inode numbers.
         if let Destination::FormerPath { snapshot } = target.destination {
             let newer = missing.link_to_originals(target.client, snapshot).await?;
             missing.leave_out_conflicts_with(&newer, journals, target.path, snapshot).await?;
@@ -120,8 +122,9 @@ impl Missing {
         Ok(())
     }
 
-    /// Let the missing names of `source` become hard links to the live file `unchanged`, which is the same inode, or an
-    /// equal copy that has taken its place. At another path than the former one, an equal file is unrelated.
+    /// Let the missing names of `source` become hard links to the live file `unchanged`. That file is the same inode,
+    /// or an equal copy that has taken its place. Does nothing in a restore to another path, where an equal file is
+    /// unrelated to the source.
     fn link_to_unchanged(&mut self, source: &Attributes, unchanged: &Attributes, destination: Destination) {
         if has_links(source) && destination.is_former_path() {
             self.links.insert(source.ino, unchanged.ino);
