@@ -9,10 +9,7 @@
 //! therefore limits that memory, and all nodes must agree on when the limit is reached. Measured memory differs between
 //! nodes. So the limit applies to *charges* instead: estimates that are computed from the state alone.
 //!
-//! The charge of a snapshot is an upper estimate of the copied runs. Each item that differs from the next newer tree is
-//! charged together with the unchanged items between it and the previous differing item, up to the length of a run. So
-//! 100 changed items that are far apart count as 100 runs. If they are neighbours, the first counts as at most one run,
-//! and each of the other 99 as a single item.
+//! The charge of a snapshot is an upper estimate of the memory of its copied runs.
 //!
 //! To make room, the cluster may delete scheduled snapshots early, the oldest first. The newest snapshot of each
 //! schedule is *spared*. All other scheduled snapshots are *expendable*, and manual snapshots never are.
@@ -171,8 +168,9 @@ impl State {
     /// The bodies that only snapshots use, by the index of their entry.
     fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, KeptBody> {
         let mut kept = BTreeMap::new();
-        // The newest snapshot comes first, so each body is entered by the newest snapshot that uses it. The extents
-        // that a snapshot shares with the next newer tree were seen there already, or are live.
+        // The loop goes from the newest snapshot to the oldest, so it first meets each body in the newest snapshot that
+        // uses the body. It skips the extents that a snapshot shares with the next newer tree: their bodies are live,
+        // or in `kept` already.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
             for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
@@ -235,8 +233,14 @@ impl State {
     }
 }
 
-/// The charge for the differences in one map. `extra_bytes(key, old_value, new_value)` is the memory that a changed or
-/// removed item of `old` keeps outside its run, such as the value of an attribute.
+/// The charge for the differences in one map.
+///
+/// Each differing item is charged together with the unchanged items since the previous differing item, up to the length
+/// of a run. So 100 changed items that are far apart count as 100 runs. If they are neighbours, the first counts as at
+/// most one run, and each of the other 99 as a single item.
+///
+/// `extra_bytes(key, old_value, new_value)` is the memory that a changed or removed item of `old` keeps outside its
+/// run, such as the value of an attribute.
 fn map_charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     old: &HashedMap<K, V>,
     new: &HashedMap<K, V>,

@@ -19,9 +19,11 @@ use crate::{Change, Command, Credentials, Ino, Location, Name, Refusal, Reply, T
 /// Whether a shadow can execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The shadow can execute the command. `file` is the file to which the command may give a new version. A version is
-    /// the index of a log entry, and no two files may have the same version. So the caller, which packs queued changes
-    /// into entries, must not let one entry give new versions to two files.
+    /// The shadow can execute the command.
+    ///
+    /// `file` is the file that may get a new version from the command. The caller needs that to pack queued changes
+    /// into log entries. A version is the index of an entry, and no two files may have the same version. So one entry
+    /// must not give new versions to two files.
     Ready { file: Option<Ino> },
     /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
     /// numbers for new inodes.
@@ -52,12 +54,12 @@ impl Shadow {
     /// Whether the command may be queued once the shadow has all that it uses.
     fn may_queue(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
-        // If the certificate is limited to one directory, a file without a name must not be created through the queue.
-        // Such a file has no path, so a node permits access only if it has seen the client use the file, and the node
-        // would not see a queued creation.
+        // A *scoped* certificate limits the mount to one directory. A file without a name has no path that shows it to
+        // be in that directory. So a node permits access to the file only after it has seen the mount use the file, and
+        // the node would not see a queued creation.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
-        // The shadow knows no quotas, and relies on the space that the delegation has reserved in them. So it cannot
-        // execute a command that may need more than that space.
+        // The shadow does not check quotas. Instead, the delegation reserves enough of each quota for the data in the
+        // queue. A command that may need more, such as a link, cannot be queued.
         let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
         if node_must_see_it || may_exceed_quota {
             return false;
@@ -114,9 +116,8 @@ impl Shadow {
     /// Update what the shadow keeps beside its state, after a command has succeeded. `made` is the inode that the
     /// command has created.
     fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
-        // Record that the shadow knows what is at these names now. The shadow may have only some dentries of a
-        // directory, so it would otherwise take a name that the command has removed for an unknown name, and not for a
-        // free one.
+        // The shadow may have only some dentries of a directory, so a missing dentry usually means "unknown". For a
+        // name that the command has removed, it must mean "free".
         for (parent, name) in names_in(command) {
             self.mark_name_known(parent, name);
         }
