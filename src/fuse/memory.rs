@@ -108,10 +108,10 @@ impl MemoryLimit {
 
     /// The most memory that the process may have.
     ///
-    /// The limit is raised by the memory for *excess* inodes. The mount needs a record of each inode in the kernel's
-    /// cache. It allows a number of inodes in proportion to `memory=`, and asks the kernel to forget the excess. Before
-    /// Linux 6.18 it cannot ask for that, and the excess can be so large that no shrinking of the proxy's cache would
-    /// make up for it.
+    /// The mount needs a record of each inode in the kernel's cache. It allows a number of inodes in proportion to
+    /// `memory=`, and asks the kernel to forget the *excess*. Before Linux 6.18 it cannot ask for that, and the excess
+    /// can be so large that no shrinking of the proxy's cache would make up for it. So the memory for the excess is
+    /// added to the limit.
     fn process_bytes_max(&self, mounted: &Mounted) -> u64 {
         let excess_inodes = mounted.files.handles().excess_inodes() as u64;
         let beside_cache = self.cache_bytes_max / 4 + FIXED_BYTES + excess_inodes * INODE_BYTES;

@@ -1,8 +1,10 @@
 //! Makes sure that the kernel gets the new attributes of an inode, and decides when the kernel may cache them.
 //!
-//! The kernel keeps a *copy* of each inode's attributes. The mount can raise the size in the copy by a *notification*,
-//! a message without a request. But only a reply can bring a new mode, owner or link count, or a smaller size. We say
-//! that the kernel *needs* such a reply.
+//! The kernel keeps a *copy* of each inode's attributes. The mount cannot see the copy. It records the attributes that
+//! it expects there (`accepted`), and a lower and an upper bound of the size.
+//!
+//! The mount can raise the size in the copy by a *notification*, a message without a request. But only a reply can
+//! bring a new mode, owner or link count, or a smaller size. We say that the kernel *needs* such a reply.
 //!
 //! A reply can fail to update the copy. It is *in flight* until the thread that has asked, the *caller*, runs again. If
 //! anything else has updated the copy since the request began, the kernel then [discards](super) the reply:
@@ -37,15 +39,14 @@ impl KernelInode {
         self.size.upper_bound = self.size.upper_bound.max(self.newest_size());
 
         if !self.needs_reply() {
-            // If the kernel discards this reply, its copy can at worst keep too small a size. `expect_acceptance`
-            // allows for that in `size.lower_bound`, the smallest size that the copy may have.
+            // A discard can at worst leave too small a size in the copy, and `expect_acceptance` allows for that.
             self.expect_acceptance(caller);
             return None;
         }
 
-        // Delay the reply until the notifications and writes in flight are processed. The kernel may still discard this
-        // reply, because its request began before that. But the caller's next request begins afterwards, so they cannot
-        // make the kernel discard the next reply.
+        // Delay the reply until the notifications and the replies to writes (`invalidating`) are processed. They may
+        // still make the kernel discard this reply, whose request has already begun. But the caller's next request
+        // begins after them, so they cannot harm the next reply.
         let delay_until = self.replies.invalidating.until(caller);
         self.protect_needed_reply(caller, delay_until.unwrap_or(self.now));
 
@@ -88,15 +89,16 @@ impl KernelInode {
     /// Returns whether they are settled, and no cached page is outdated.
     ///
     /// `is_getattr`: the request asks for the attributes themselves, and is not a lookup. Only such a request can
-    /// settle the attributes. The kernel drops its cached ACLs of the inode before it, but not before a lookup, after
-    /// which an older ACL could stay cached with the new attributes.
+    /// settle the attributes, because the kernel drops its cached ACLs of the inode before it. After a lookup, an older
+    /// ACL could stay cached beside the new attributes.
     pub fn settle(&mut self, replied: &Attributes, is_getattr: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
         let has_waited = |since: Instant| caller.arrived >= since + SETTLE_TIME;
 
-        // Both waits begin with the first reply that the kernel cannot have discarded.
+        // The wait to become steady and the wait to become settled both begin with the first reply that the kernel
+        // cannot have discarded.
         if self.is_undisturbed(caller) && !self.needs_reply() {
             self.caching.steady_wait_began.get_or_insert(self.now);
             let began = *self.caching.settle_wait_began.get_or_insert(self.now);
@@ -122,7 +124,7 @@ impl KernelInode {
         !disturbances.iter().any(|replies| replies.overlaps(caller))
     }
 
-    /// Record that the kernel may cache the attributes, under a lease that ends at this time.
+    /// Record a *grant*: the kernel may cache the attributes, under a lease that ends at this time.
     pub fn record_grant(&mut self, lease_end: Instant) {
         self.caching.granted_until = Some(lease_end);
         // Record that any thread may be reading cached pages from now on. Before the mount raises the size, it must
@@ -131,9 +133,11 @@ impl KernelInode {
         self.pages.readers.note(UNKNOWN_THREAD, self.now);
     }
 
-    /// End the kernel's permission to cache the attributes, before the notification that drops them. Returns the end
-    /// of the lease of that permission. `None`: the kernel had no permission. It must then not be notified, because the
-    /// notification could make it discard a reply that it needs.
+    /// End the grant. The caller then sends a notification that makes the kernel drop the attributes. Returns the end
+    /// of the grant's lease.
+    ///
+    /// `None`: there was no grant. The kernel must then not be notified, because the notification could make it discard
+    /// a reply that it needs.
     pub fn revoke_grant(&mut self) -> Option<Instant> {
         let lease_end = self.caching.granted_until.take()?;
         // The notification makes the kernel discard the replies in flight, whichever thread they are for.

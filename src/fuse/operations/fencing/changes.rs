@@ -75,11 +75,12 @@ impl Call {
         }
     }
 
-    /// Check that the caller may make a change, and return in which session.
+    /// Check that the caller may make a change, and return in which session. `through` names the handle, if the change
+    /// is made through an open file.
     pub(in crate::operations) async fn permit_change(&self, through: Through) -> Result<Permit, Failure> {
-        // A caller is also fenced if write-behind has lost its queued changes. This call matters only on a mount
-        // without write-behind, where it checks the losses of an earlier mount at the same path. With write-behind, the
-        // proxy checks all losses, because a loss can still happen while the new change waits in the queue.
+        // A caller is also fenced if write-behind has lost its queued changes. A mount without write-behind checks here
+        // for the losses of an earlier mount at the same path. A mount with write-behind leaves all checks to its
+        // proxy, because a loss can still happen while the new change waits in the queue.
         self.check_inherited_losses().await?;
 
         if let Through::Handle { ino, handle } = through {

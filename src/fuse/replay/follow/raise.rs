@@ -5,10 +5,12 @@
 //! [`Planner`](crate::replay::plan::Planner) chooses the calls for each event, its *plan*. If an event could not be
 //! raised, the mount later makes up for that with a *rescan*, which tells watchers to look again.
 //!
-//! So that a call succeeds, the replay process may be shown something else at a name than is there now: an earlier
-//! inode, nothing, or a *placeholder*, which is an inode that exists only in the kernel. The kernel then drops the
-//! name's present inode from its cache. That can disturb programs: a file system that is mounted at the name is
-//! unmounted, and an open file appears as deleted in `/proc`.
+//! The change has already happened, so a call such as `unlink` would fail on the present tree. The mount may therefore
+//! show the replay process something else at the name: an earlier inode, nothing, or a *placeholder*, which is an inode
+//! that exists only in the kernel.
+//!
+//! The kernel then drops the name's present inode from its cache. That can disturb programs: a file system that is
+//! mounted at the name is unmounted, and an open file appears as deleted in `/proc`.
 
 use super::execute::StepError;
 use super::follower::Follower;
@@ -21,7 +23,7 @@ use std::time::{Duration, Instant};
 /// An event is [late](Timing::Late) if it is raised more than this time after the change.
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(1);
 /// An event gets up to three plans, because the tree may change between a plan and its steps, as during `rm -r`. The
-/// last plan depends less on the tree.
+/// last plan unlinks or moves only placeholders, and so depends less on the tree.
 const ATTEMPTS: [NameChanges; 3] = [NameChanges::OnRealInodes, NameChanges::OnRealInodes, NameChanges::OnPlaceholders];
 
 /// Watchers may have missed an event, so a rescan must follow.
@@ -45,9 +47,9 @@ impl Follower {
 
     /// Raise the deferred events whose files are no longer open on this mount.
     ///
-    /// A close is replayed by opening the file for writing, and closing it. Nobody could execute the file meanwhile, so
-    /// a placeholder stands in for an executable file. If a program here has the real file open, that file would then
-    /// appear as deleted. So the event is *deferred* until the program has closed the file.
+    /// Only the close of an executable file is *deferred*. A close is replayed by opening the file for writing, during
+    /// which nobody could execute the file. So the replay uses a placeholder instead. But that would make the real file
+    /// appear as deleted to a program here that has it open.
     pub(super) async fn replay_deferred(&mut self) {
         let handles = self.mounted.files.handles();
         let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
