@@ -30,11 +30,12 @@ use itertools::Either;
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 use std::cmp::Ordering;
 
-/// Which times a queued change may have. Mounts recognize newer attributes by their ctime, so each change must raise
-/// the ctimes of its inodes.
+/// Which times a queued change may have. The client chooses the time of each change by its own clock. Mounts recognize
+/// newer attributes by their ctime, so each change must raise the ctimes of its inodes.
 #[derive(Clone, Copy)]
 enum TimeRule {
-    /// Before [`CORRECTED_CLOCK_FORMAT`]: the time is after the ctimes, and not after `latest`.
+    /// Before [`CORRECTED_CLOCK_FORMAT`]: the time must be after those ctimes. It must not be after `latest`, which
+    /// keeps it near the leader's clock (`State::latest_wall_time`).
     Ordered { latest: Timestamp },
     /// Since that format, a clock that is set back does not make a change fail. If the time is before a ctime, that
     /// ctime rises by a nanosecond instead ([`Entry::next_ctime`]).
@@ -121,7 +122,7 @@ impl State {
         let executed = self.execute_changes(*entry, changes, queue);
         self.delegations.active = active;
 
-        // `shares` has got one item for each inode that the changes have created.
+        // `execute_changes` has added each new inode to `shares`, the map of the inodes that delegations involve.
         let new_inodes = self.delegations.shares.len().saturating_sub(shares_before);
         self.update_delegation(entry.session, new_inodes);
         if let Err(defect) = executed {
@@ -171,10 +172,10 @@ impl State {
         Ok(())
     }
 
-    /// How far queued changes may advance the state's wall time.
+    /// How far queued changes may advance the state's *wall time*, from which files get their mtimes and ctimes.
     ///
-    /// The client chooses the time of each change by its own clock. The wall time advances to that time, so that later
-    /// changes of other clients get later times. But a clock that is far ahead must not take the wall time with it.
+    /// The wall time advances to the time of each queued change, so that later changes of other clients get later
+    /// times. But a client whose clock is far ahead must not take the wall time with it.
     fn latest_wall_time(&self, queue: &Queue) -> Timestamp {
         let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
         // The wall time may be beyond `near_leader_clock` already. The limit must still leave room for a full queue, in
@@ -206,9 +207,9 @@ impl State {
 
     /// Update a delegation after its queued changes, and count the inodes that they have created.
     ///
-    /// This also *recalls* the delegations below a quota that the changes have filled: it asks their holders to return
-    /// them. A holder does not check quotas, but relies on the space that its delegation has reserved. Once only
-    /// reserved space is left, further queued changes would use that up, and then fail.
+    /// The changes may have filled the quota of a directory. Holders do not check quotas, but rely on the space that
+    /// their delegations have reserved. Further queued changes would use that space up, and then fail. So this function
+    /// *recalls* the delegations below such a directory: it asks their holders to return them.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
         let fits_another_file = |directory: Ino| self.quota_allows(directory, Total::file(1), Total::ZERO);
@@ -286,7 +287,8 @@ impl State {
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let awaited = self.delegations.active.get(session).filter(|delegation| delegation.is_awaited());
         let Some(delegation) = awaited else { return true };
-        // A client with a scoped certificate can keep others waiting only for the lifetime of its delegation.
+        // A client whose certificate is scoped to a directory gets no extension, even while it sends. It can keep
+        // others waiting only for the lifetime of its delegation.
         let is_scoped = delegation.within.is_some();
         if is_scoped {
             return false;
