@@ -1,15 +1,18 @@
 //! Records which attributes the kernel may cache, and makes the kernel drop them before a change completes.
 //!
-//! For example, the reply to a `stat` lets the kernel cache a file's attributes for 0.1 s. That permission is a
-//! *grant*. Then another mount sends a `chmod`. This mount has a *lease*: a node's promise that no change completes
-//! before the mount has heard of it. The mount finds the grant, and *notifies* the kernel, which drops the cached
-//! attributes, and asks for them at their next use. Without a lease, the mount would not hear of changes, so no grant
-//! outlasts the lease.
+//! The kernel may cache attributes only while the mount has a *lease*: a node's promise that no change completes before
+//! the mount has heard of it. For example:
 //!
-//! The notification has a side effect: the kernel discards each reply about the inode that it has not processed yet.
-//! The thread that waits for such a reply then uses the attributes that the kernel had before
-//! ([`inode`](super::inode)), and so could miss a completed `chmod`. That cannot happen if the kernel already has the
-//! current attributes whenever it is notified. Two rules ensure this:
+//! 1. The reply to a `stat` lets the kernel cache a file's attributes for 0.1 s. That permission is a *grant*. No grant
+//!    outlasts the lease.
+//! 2. Another mount sends a `chmod`, and this mount hears of it.
+//! 3. The mount finds the grant, and *notifies* the kernel. The kernel drops the attributes, and asks for them at their
+//!    next use.
+//!
+//! A notification also makes the kernel discard each reply about the inode that it has not processed yet. The thread
+//! that waits for such a reply then uses the kernel's previous attributes ([`inode`](super::inode)). If those were
+//! outdated, the thread would miss a completed change. So the kernel must have the current attributes whenever it is
+//! notified. Two rules ensure this:
 //!
 //! * The mount grants only attributes that the kernel certainly has already, from an earlier reply
 //!   ([`settle`](super::inode::KernelInode::settle), [`is_steady`](super::inode::KernelInode::is_steady)).
@@ -80,8 +83,8 @@ impl CachedAttributes {
         let deadline = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
             let Some(lease_end) = self.inodes.and_then(ino, |inode| inode.revoke_grant()) else { continue };
-            // Notify only while the lease of the grant lasts. With `Some`, the mount is hearing of a change under that
-            // lease. `None` may also come after the lease has ended, and the grant has then expired by itself.
+            // Notify only while the lease of the grant lasts. With a list of objects, the mount is hearing of a change
+            // under that lease. A call to drop everything may come after the lease has ended, and the grant with it.
             let is_within_lease = objects.is_some() || lease_end > Instant::now();
             if is_within_lease {
                 self.notify(ino, deadline);

@@ -45,6 +45,7 @@ impl Call {
                 return Ok(length);
             }
         };
+        // A bit of the handle says whether the file was opened to use the page cache.
         if reads_pages(handle) {
             Box::pin(self.write_through_pages(assumed, handle, command, data)).await?;
         } else {
@@ -83,14 +84,14 @@ impl Call {
         let Position { ino, offset } = at;
         let overlay = self.mounted.files.overlay();
         let end = offset.saturating_add(data.len() as u64);
-        // Register this write as if it were a read of pages. Both may keep a page locked in the kernel until the reply.
-        // A notification that drops such a page would block on that lock, so the mount waits for the registered reads
-        // before it drops pages.
+        // The kernel may keep a page locked until the reply to this write, as it does for a read of pages. Dropping
+        // that page would block on the lock, so the mount first waits for the registered reads. Register this write as
+        // one of them.
         let _locked_page = overlay.page_read_arrived(ino, offset);
         // The pages have the data already, although the write may fail. So they match no version of the file.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
-        // The file has pages now, and may be mapped. Record the processes that may have mapped it, so that the mount
-        // can refuse the write-back of the pages if one of those processes loses a lock.
+        // The file has pages now, and may be mapped. A process that has lost a file lock must change nothing, not even
+        // through a mapping. So record who may have mapped the file: the mount can then refuse the write-back.
         self.record_caller_and_openers_as_mappers(ino, handle).await;
         let written: Attributes = typed(self.submit_through_handle(ino, handle, command, data).await?)?;
         // Older writes to this range must not be laid over the new data either.
@@ -123,8 +124,9 @@ impl Call {
         // then durable when its call returned.
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
-        // The caller may be a thread of the kernel, as for a loop device. Such a thread belongs to no program, so it is
-        // judged by its handle. Other callers are judged by their program, in `fails_sync`.
+        // Queued changes may have been lost instead of sent. `fails_sync` decides by the caller's program whether a
+        // loss concerns the caller. A thread of the kernel, as for a loop device, has no program. Its sync fails if
+        // changes of the file were lost since the handle was opened.
         if let Some(handle) = handle {
             self.check_kernel_worker(ino, handle).await?;
         }
