@@ -10,9 +10,13 @@
 //! Invariants:
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
-//! * A command is *completed* only if it was executed, or certainly will not be. Any other command may still be
-//!   executed late. So the cache then ends its *lease*, its right to answer from memory. And the session *gives up* the
-//!   sequence number, which makes later lock commands wait until the cluster would refuse the late command.
+//! * A command is *completed* only if it was executed, or certainly will not be.
+//!
+//! A command that is not completed may still be executed late. Two precautions make that harmless:
+//!
+//! * The cache ends its *lease*, its right to answer from memory.
+//! * The session *gives up* the sequence number. Later lock commands then wait until the cluster would refuse the late
+//!   command.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -204,11 +208,10 @@ impl ProxyParts {
             }
             // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
-            // `is_swap` marks a compare-and-swap or a transaction. Its caller repeats the update after a refusal, and
-            // would make the update twice if an earlier try was executed. `NoSuchInode` does not rule that out. If the
-            // client's certificate is restricted to a directory, the node refuses each try that names an inode outside
-            // that directory, before any stored reply is consulted. And the inode may have been moved out since the
-            // earlier try, or that try itself may have removed it.
+            // An earlier try may have succeeded, and the inode may have been removed or moved since. If the client's
+            // certificate is restricted to a directory, the node refuses an inode that is no longer in that directory,
+            // without a look at the stored replies. That matters for a compare-and-swap or a transaction (`is_swap`):
+            // after a refusal, its caller would make the update a second time.
             Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
             // The cluster has deleted the reply for this sequence number, and cannot tell whether a try was executed.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),
@@ -223,8 +226,10 @@ fn is_every_try_over(executed: &Result<Executed, Failure>) -> bool {
     matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed))
 }
 
-/// Whether a result of [`ProxyParts::interpret`] is final. Unlike [`is_every_try_over`], this may hold although an
-/// earlier try got no response: the cluster answers a late try with the stored reply, instead of executing it.
+/// Whether a result of [`ProxyParts::interpret`] tells if the command was executed.
+///
+/// This demands less than [`is_every_try_over`]. An earlier try may still be on its way, but cannot change the outcome:
+/// the cluster answers that try with the stored reply.
 fn is_outcome_known(result: &Result<InSession, Failure>) -> bool {
     !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)))
 }

@@ -16,7 +16,7 @@
 //! would wait for B's command, which waits for A's return, which would wait for A's command.
 //!
 //! This file has the loop of the task. `request` builds a request, `delivery` sends it until it has a final answer, and
-//! `answers` applies that answer.
+//! `answers` applies that answer. The queue and the delegation are in the client's field `holder`.
 
 mod answers;
 mod delivery;
