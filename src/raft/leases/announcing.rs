@@ -25,13 +25,12 @@ impl Leases {
         self.table.lock().announce(committed, Instant::now())
     }
 
-    /// Like [`Leases::announce`], for the commit index in a message to a follower. `None`: the term of the announced
-    /// entry is unknown, so the message has no commit index.
+    /// Like [`Leases::announce`], but returns a log id, a term and an index, for a message to a follower.
     ///
-    /// The message needs the announced entry's whole log id, and a wrong term would make the follower delete a good
-    /// entry. But only the term of `committed` is at hand. For example, the leader's term began with entry 40, and
-    /// entry 45 is committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is
-    /// announced, its term is unknown.
+    /// Only the term of `committed` is at hand. For example, the leader's term began with entry 40, and entry 45 is
+    /// committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is announced,
+    /// its term is unknown, and a wrong term would make the follower delete a good entry. The result is then `None`, so
+    /// the message has no commit index.
     ///
     /// That last case arises only if a broken clock keeps a lease of an earlier term alive. Otherwise every holder has
     /// heard at least entry 40: the leases of earlier terms have ended before the election, and a new holder counts as

@@ -29,6 +29,7 @@ impl Leases {
         {
             let mut table = self.table.lock();
             table.touches.receive(entries);
+            // Changes wait for this node while it has a lease. Add up that delay: a far node returns an unused lease.
             if table.lease.is_some_and(|lease| lease.until > Instant::now()) {
                 table.cost.count(entries);
             }
@@ -61,13 +62,14 @@ impl Leases {
         self.examine();
     }
 
-    /// Forget the entries that a newly published state contains, and examine those that have waited for that state.
+    /// This node has applied entries, and has a new state. Forget these entries, and examine the later ones whose
+    /// examination needed that state.
     pub fn forget_applied(&self) {
         {
             let mut table = self.table.lock();
             table.touches.forget_applied(self.published.applied().0);
-            // If this node has given leases to other nodes, it has done so as the leader, which announces entries just
-            // before it applies them. So wake the task that tells the holders that they may apply the entries too.
+            // Only a leader gives leases to nodes, and it announces entries before it applies them. So the holders may
+            // apply these entries too. Wake the task that tells them.
             let has_holders = table.holders.nodes(Instant::now()).next().is_some();
             if has_holders {
                 self.announcement_wanted.notify_one();

@@ -12,15 +12,21 @@
 //! 3. When the entry is committed and all holders of a lease have heard it, the leader *announces* it: the leader
 //!    applies the entry, and lets the followers apply it.
 //!
-//! | rule | |
-//! |---|---|
-//! | trust | a leader is trusted while nobody else can be elected ([`trust`]). All leases end within this time |
-//! | node lease | a node with readers has a lease from the leader. The node answers nothing before it has applied the last entry that the leader had when the lease began |
-//! | hearing | a node with a lease *reports* every entry to the leader after its own clients have dropped what the entry touches. The entry need not be durable. If it becomes durable within a millisecond, the response to the append *carries* the report, which saves a message |
-//! | announcing | a committed entry is applied and shown only when every holder of a lease has heard it, or the holder's lease has ended ([`holders`]) |
-//! | local answers | a node with a lease answers from its state, unless an entry that it has reported as heard is missing there and touches the answer ([`touches`]) |
-//! | client lease | a client with a lease may cache such answers until it is told to drop them ([`clients`]). Its lease lies within that of its node |
-//! | own changes | a client is not told about its own commands. It caches nothing that they touch until it has their replies. If it cannot tell whether a command was executed, it ends its lease |
+//! The rules in full:
+//!
+//! * **Trust.** A leader is *trusted* while nobody else can be elected. All leases end within this time ([`trust`]).
+//! * **Node lease.** A node with readers has a lease from the leader. Before its first answer, the node must apply the
+//!   last entry that the leader had when the lease began.
+//! * **Hearing.** An entry *touches* the answers that it may outdate. A node with a lease *reports* each entry to the
+//!   leader, once the node's clients have dropped those answers. The entry need not be durable yet.
+//! * **Announcing.** A committed entry is applied and shown only when every holder has heard it. A holder whose lease
+//!   has ended no longer counts ([`holders`]).
+//! * **Local answers.** A node with a lease answers from its state. An entry that the node has heard may be visible
+//!   elsewhere already. So an answer that such an entry touches waits until the node has applied it ([`touches`]).
+//! * **Client lease.** A client with a lease may cache its node's answers until it is told to drop them ([`clients`]).
+//!   The client's lease lies within that of its node.
+//! * **Own changes.** A client is not told about its own commands. It caches nothing that they touch until it has their
+//!   replies. If it cannot tell whether a command was executed, it ends its lease.
 //!
 //! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!

@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 
 /// Scans must take only a small share of the time. If one took 10 ms, the next begins at least 300 ms after it began.
 const SCAN_INTERVAL_FACTOR: u32 = 30;
-/// A disk is short of space with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
+/// A disk is short of space if less than this is free.
 const ROOM_BYTES: u64 = 1 << 30;
+/// A disk is also short of space if less is free than the size of the log divided by this.
 const ROOM_PARTS: u64 = 4;
 /// One evacuation may write an eighth of the free space, within these limits. On a full disk, it uses the *reserve*,
 /// the space that the log has set aside for that case.
@@ -23,8 +24,8 @@ const EVACUATION_BYTES_MIN: u64 = 4 << 20;
 const EVACUATION_BYTES_MAX: u64 = 256 << 20;
 /// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
-/// How often the memory that is left for snapshots of the tree is counted. Rewrites use up that memory, because the
-/// snapshots keep the extents that a rewrite replaces.
+/// How often a scan counts the memory that snapshots of the tree may still take. A rewrite uses up some of that memory,
+/// because the snapshots keep the *extents*, the records of a file's ranges, that the rewrite replaces.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Rewriter<'_> {
@@ -32,10 +33,10 @@ impl Rewriter<'_> {
     /// evacuation, if a disk is short of space.
     pub(super) fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
+        // A scan finds something new only if an entry was applied, or if a further file has become idle, which means
+        // that the file was not written after the entry `idle_after`.
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
-        // Another scan would find nothing new if no entry was applied since the last scan, and no further file has
-        // become idle. A file is idle if it was not written after the entry `idle_after`. But while a disk is short of
-        // space, scans go on: space may have been freed, or the next evacuation may have become due.
+        // While a disk is short of space, scans go on anyway: space may have been freed, or an evacuation may be due.
         let has_nothing_new = current == self.scanned && self.has_space;
         if began < self.next_scan || has_nothing_new {
             return Vec::new();
@@ -71,9 +72,9 @@ impl Rewriter<'_> {
     fn plan_evacuation(&mut self) -> Vec<Rewrite> {
         let state = self.replica.state();
         let log = &self.replica.parts.log;
-        // `evacuated` lists the bodies that the last evacuation was to empty. The next one begins only when the log has
-        // freed them, which a backup that still reads them may delay. A body to which a file still refers was not
-        // emptied, and is not waited for.
+        // The next evacuation waits until the log has freed the bodies that the last one has emptied. That may take
+        // long if a backup still reads them. Keep only the bodies to wait for: those that the log still has, although
+        // no file refers to them.
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));

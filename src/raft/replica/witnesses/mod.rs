@@ -4,23 +4,23 @@
 //! keeps all live bodies. A witness has the log and the state too, but frees all bodies up to a log index, the
 //! *horizon*.
 //!
-//! A data node *covers* the entries up to its newest snapshot, which in this folder always means a Raft snapshot. One
-//! rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of the
-//! voters.** The leader checks the rule when it raises the horizon and when it changes the voters, and does only one of
-//! these at a time.
+//! A data node *covers* the entries up to its newest snapshot, which in this folder always means a Raft snapshot. Later
+//! entries in its log do not count: after a restart, the node may not know that they are committed, and may have to
+//! fetch their bodies again.
+//!
+//! One rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of
+//! the voters.** The leader checks the rule when it raises the horizon and when it changes the voters, and does only
+//! one of these at a time.
 //!
 //! For example, the snapshots of two data nodes are at the entries 900 and 700, and the third voter is a witness. A
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
-//! A data node does not cover the entries that it has only in its log. After a restart, that node may not know that
-//! they are committed, and may have to fetch their bodies again.
+//! A witness must be able to lead: after the loss of one data node, the witness may have entries that the remaining
+//! data node lacks. The witness transfers leadership as soon as a data node can take it.
 //!
 //! The leader finds out the [`coverage`] of the data nodes, and raises the [`horizon`]. This file starts the tasks, and
-//! contains the two that only a witness needs.
-//!
-//! A witness must be able to lead: after the loss of one data node, the witness may have entries that the remaining
-//! data node lacks.
+//! contains the two that only a witness needs: one transfers leadership, and one counts the bytes that are kept.
 
 mod coverage;
 mod horizon;
@@ -49,7 +49,7 @@ const COUNT_PAUSE_FACTOR: u32 = 50;
 
 impl Replica {
     pub fn is_witness(&self) -> bool {
-        // Only a witness has a horizon of its own.
+        // `horizon` is `None` on a data node, which keeps all live bodies.
         self.parts.retention.horizon(&self.state()).is_some()
     }
 

@@ -18,7 +18,7 @@
 //!
 //! | link | carries | time limit |
 //! |---|---|---|
-//! | `Control` | heartbeats (AppendEntries without entries), votes, transfers of leadership | two intervals for a heartbeat |
+//! | `Control` | heartbeats (empty AppendEntries), votes, transfers of leadership | a heartbeat: twice its interval |
 //! | `Append` | entries | [`APPEND_TIME`], and more while many bytes are in flight |
 //! | `Snapshot` | a Raft snapshot, in parts called *items* | [`snapshots::SNAPSHOT_MESSAGE_TIME`] for each message |
 //!
@@ -130,7 +130,7 @@ impl Connection {
         let is_heartbeat = self.purpose == Purpose::Control;
         Ok(async move {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
-            // Only a heartbeat measures the distance, because entries also wait for the follower's disk.
+            // Only a heartbeat measures the round trip to the peer, because entries also wait for the follower's disk.
             if is_heartbeat {
                 parts.distances.record(node, sent.elapsed());
             }
