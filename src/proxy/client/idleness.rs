@@ -1,12 +1,13 @@
 //! When a client gives back a [lease](super::lease) that it does not use.
 //!
-//! Each change of another client waits until this client has dropped the outdated answers from its cache. So an unused
-//! lease slows the others down. But giving it back costs the whole cache. The right moment depends on the distance:
+//! A lease lets the client answer queries from its cache. In exchange, a change by another client waits until this
+//! client has got an *invalidation*, and has dropped the outdated answers. So an unused lease slows the others down.
+//! But giving it back costs the whole cache. The right moment depends on the distance:
 //!
 //! * Within one site, a change waits less than a millisecond. The client keeps its cache until it has been idle for
 //!   seconds, and many changes have waited for it.
-//! * If the client or its node is far away, each change waits for a long round trip. At 80 ms, the client gives the
-//!   lease back after two changes.
+//! * If the client or its node is far away, each change waits for a long round trip. If that takes 80 ms, the
+//!   client gives the lease back after two changes.
 //! * But a far client that needs its lease again and again is in [steady use](Returns), as by a web server. Filling its
 //!   cache each time would make it very slow, so it keeps the lease through short pauses.
 
@@ -21,7 +22,8 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 const IDLE_INVALIDATIONS: u32 = 100;
 /// With fewer invalidations, the lease costs only its renewals. Then the client gives it back after this idle time.
 const QUIET_IDLE_TIME: Duration = Duration::from_secs(60 * 60);
-/// A client is in steady use if it has needed a lease again within `PAUSE_TIME`, `QUICK_RETURNS` times in a row.
+/// To *return* a lease is to give it back. A return is *quick* if the client needs a lease again within `PAUSE_TIME`.
+/// After `QUICK_RETURNS` quick returns in a row, the client is in steady use.
 const PAUSE_TIME: Duration = Duration::from_secs(2);
 const QUICK_RETURNS: u32 = 3;
 
@@ -61,15 +63,17 @@ pub(super) struct Idleness {
     /// For so long after a use, the lease is kept whatever it costs.
     pause_allowed: Duration,
     invalidations: u32,
+    /// The round trips between this client and its node.
     to_node: RoundTrips,
-    /// The newest [`LeaseCost::node_total`], and its value at the last use. A client's lease makes its node keep a lease
-    /// too, so the client answers for the cost of both.
+    /// How long the node's own leases have delayed changes so far: the newest [`LeaseCost::node_total`]. A client's
+    /// lease makes its node keep a lease too, so the growth of this total counts as a cost of the client's lease.
     node_total: Duration,
     node_total_at_last_use: Option<Duration>,
 }
 
 impl Idleness {
-    /// `waited` is the time from the request to this response.
+    /// Record the node's response to a renewal. `waited` is the time from the request to this response. The node has
+    /// `held` the request for a part of that time, and the rest was the round trip.
     pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>, waited: Duration) {
         let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
         if !only_extends_lease {
@@ -89,10 +93,10 @@ impl Idleness {
     }
 
     pub(super) fn should_return_lease(&self, now: Instant) -> bool {
-        let idle_time = if self.invalidations < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
+        let idle_time_max = if self.invalidations < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
         let idle_for = now.saturating_duration_since(self.last_use);
         let is_too_costly = idle_for >= self.pause_allowed && self.cost_of_distance() >= UNUSED_LEASE_COST_MAX;
-        idle_for >= idle_time || is_too_costly
+        idle_for >= idle_time_max || is_too_costly
     }
 
     /// How long changes have waited since the last use because this client or its node is far away.

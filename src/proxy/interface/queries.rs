@@ -2,8 +2,8 @@
 //!
 //! A linearizable query gets its answer from the first of these sources that has one:
 //!
-//! 1. Write-behind (`behind`), if it is on. It has copies of the inodes that are delegated to this client, with the
-//!    *queued changes*, which have completed here but may not have reached the cluster.
+//! 1. Write-behind (`behind`), if it is on. The cluster then *delegates* inodes to this client, which changes its own
+//!    copies of them. These *queued changes* have completed here, but may not have reached the cluster.
 //! 2. The cache. It is valid while the client has a *lease*: a node's promise, for a short time, to tell the client of
 //!    each change before the change completes.
 //! 3. The node of that lease, whose answer may then be cached.

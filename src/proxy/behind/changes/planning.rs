@@ -1,15 +1,14 @@
 //! Chooses the next step for a command under [write-behind](super): queue it, prepare for that, or send it directly.
 //!
-//! For example, a program calls `unlink("a/b")`. If the cluster has *delegated* both `a` and `b` to this client, the
-//! command runs on the client's copies of these inodes, the *shadow*, and is queued.
+//! With write-behind, the cluster *delegates* inodes to this client. A command runs on the client's copies of these
+//! inodes, the *shadow*, and is queued. A task, the *sender*, sends the queue later. For example, a program calls
+//! `unlink("a/b")`:
 //!
-//! Otherwise the client first needs a *grant*, a log entry that delegates the missing inodes. The client checks that a
-//! grant is worthwhile, looks up the inode of `b`, and predicts which inodes later commands will need. Then the
-//! *sender*, the task that sends the queue, asks for the grant.
-//!
-//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [`Reason`] for
-//! that serves only the statistics and the *policy*, which decides whether grants are worthwhile. `Reason::Command`
-//! means that the command cannot be queued.
+//! * If the shadow has both `a` and `b`, the command runs there and is queued.
+//! * Otherwise the client needs a *grant*, a log entry that delegates the missing inodes. The client looks up the inode
+//!   of `b`, and predicts which inodes later commands will need. Then the sender asks for the grant.
+//! * If the *policy* decides that a grant is not worthwhile, the command is *synchronous*: its caller sends it, and
+//!   waits for the cluster. So is a command that cannot be queued at all (`Reason::Command`).
 //!
 //! All choices are made under the lock of the [`Holder`], which has the shadow, the queue and the policy.
 
@@ -52,13 +51,12 @@ impl WriteBehindClient {
             }
         }
 
-        // Changes of the content of a mapped file are synchronous, as are those of any file whose pages the kernel
-        // caches. The mount needs the file's version to tell which pages are current, and a queued change has no
-        // version yet.
-        let is_mapped = |ino| (self.options.needs_versions)(ino);
+        // If the kernel caches pages of a file, as of a mapped one, the mount needs the file's version to tell which
+        // pages are current. A queued change has no version yet. So changes of such a file's content are synchronous.
+        let needs_version = |ino| (self.options.needs_versions)(ino);
         match shadow.plan(command) {
             Plan::Never => synchronous(Reason::Command),
-            _ if command.changed_content().is_some_and(is_mapped) => synchronous(Reason::Mapped),
+            _ if command.changed_content().is_some_and(needs_version) => synchronous(Reason::Mapped),
             Plan::Ready { file: versioned_file } => {
                 let used = shadow.uses(command);
                 update_predictions(holder, used);
@@ -66,6 +64,7 @@ impl WriteBehindClient {
                 outcome.map_or(Poll::Pending, |outcome| Poll::Ready(NextStep::Done(outcome)))
             }
             Plan::Lacks { inodes, names } => {
+                // An earlier lookup only says what a grant should ask for. Forget it once that grant has come.
                 preparation.forget_granted(|ino| shadow.holds(ino));
                 prepare_grant(holder, inodes, names, preparation)
             }
@@ -114,6 +113,7 @@ fn update_predictions(holder: &mut Holder, used: Vec<Ino>) {
     }
 }
 
+/// The [`Reason`] serves only the statistics and the policy.
 fn synchronous(reason: Reason) -> Poll<NextStep> {
     Poll::Ready(NextStep::Synchronous(reason))
 }
