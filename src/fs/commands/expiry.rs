@@ -1,4 +1,4 @@
-//! Removes a file at its deadline. An *ephemeral* file belongs to a client's session, and is removed when that ends.
+//! Removes a file at its deadline, or, if the file is *ephemeral*, when the client's session that owns it ends.
 //!
 //! `SetExpiry` stores a deadline in the inode. A deadline is a *cluster time*: a value of the monotonic clock with
 //! which leaders stamp each log entry. When the deadline has passed, the leader proposes `Expire` (`node/expiry`), and
@@ -9,14 +9,14 @@
 //!
 //! * A file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Only the
 //!   cluster time in that entry decides, and no clock. So a file outlives its deadline until that entry is committed.
-//! * The deadline belongs to the inode. All names are removed together, and a file that is open becomes an orphan.
-//! * A directory does not expire until it is empty. A *temporary file*, whose deadline comes from a folder for
-//!   temporary files, does not expire until it is unlocked.
+//! * The deadline belongs to the inode. All names are removed together, and a file that is open becomes an *orphan*: an
+//!   inode without a name.
+//! * A directory does not expire until it is empty.
+//! * A *temporary file* does not expire until it is unlocked. Such a file has its deadline from a *folder for temporary
+//!   files*, a directory that gives a deadline to everything that is created below it (`temporary.rs`).
 //!
-//! Decision: a date is converted to a cluster time, and back, by the leader's wall clock as it was read (`clock`). That
-//! is needed because users may set and read a deadline as a date (`user.keelfs.expires`). Each entry also has the time
-//! `wall`, which files get as their mtime. But `wall` is adjusted so that it rises, and so may stay ahead after a
-//! leader whose clock was ahead. If the conversion used `wall`, a file could expire early.
+//! Users may also set and read a deadline as a date (`user.keelfs.expires`). The leader's wall clock converts between
+//! dates and cluster times.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
@@ -145,6 +145,10 @@ impl State {
 }
 
 /// The cluster time of a date, by the leader's clock in this entry. A date in the past becomes the time of the entry.
+///
+/// Decision: this uses `entry.clock`, the unadjusted clock, and not `entry.wall`, which files get as their mtime.
+/// `wall` is adjusted so that it rises, and so may stay ahead after a leader whose clock was ahead. With `wall`, a file
+/// could expire early.
 fn deadline_at(entry: &Entry, unix_seconds: i64) -> ClusterTime {
     let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
     let left = at.saturating_sub(nanos_of(entry.clock)).max(0);

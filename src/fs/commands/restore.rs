@@ -1,4 +1,4 @@
-//! The steps of a restore, which only root may send.
+//! The steps of a restore, which puts a saved tree back into the file system. Only root may send them.
 //!
 //! Programs must not see half a tree. So the client first builds the tree below a hidden directory, with the steps
 //! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible. In that step, `inner` is the inode of
@@ -7,12 +7,12 @@
 //! * `Rename` or `Replace` gives `inner` its final name.
 //! * `Exchange` or `Merge` moves the entries of `inner` up into `directory`.
 //!
-//! A quota limits the *total* of its directory: the numbers of names and bytes below the directory. Only the last step
-//! checks the quotas, as if the old tree were deleted already. The earlier steps do not, for two reasons:
+//! A quota limits the *total* of its directory: the numbers of names and bytes below the directory. While the new tree
+//! is built, it needs space beside the tree that it replaces. So only the last step checks the quotas, and it counts as
+//! if the old tree were deleted already.
 //!
-//! * The new tree needs its space beside the tree that it replaces.
-//! * A saved tree may hold what new writes could not create, such as more data than a quota that was lowered since. It
-//!   may also have a file with more hard links than are allowed while any quota exists.
+//! Also, a saved tree may hold what new writes could not create, such as more data than a quota that was lowered since.
+//! The earlier steps must not refuse that.
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};
@@ -41,7 +41,8 @@ impl State {
             }
             RestoreStep::Link { ino, parent, name } => {
                 self.linked_inode(*ino)?;
-                // The limit is `LINKS_MAX` even while there are quotas, which lower the limit for an ordinary link.
+                // Quotas lower the limit for an ordinary link. But a saved file may have more names than that, so the
+                // limit here is always `LINKS_MAX`.
                 self.check_link(*ino, *parent, name, LINKS_MAX)?;
                 self.add_link(entry, *ino, *parent, name)
             }
@@ -159,9 +160,10 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check that the quotas at and above the directory `lowest` allow the tree `new` in place of the tree `old`. The
-    /// totals of these directories contain both trees already. They also contain `deleted_later`, which belongs to
-    /// neither tree, and which the client deletes after the restore.
+    /// Check that the quotas at and above the directory `lowest` allow the tree `new` in place of the tree `old`.
+    ///
+    /// The totals of these directories already contain what the restore has added: `new`, and `deleted_later`, which
+    /// belongs to neither tree and which the client deletes afterwards. Both are subtracted first.
     fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, deleted_later: Total) -> Result<(), Refusal> {
         for directory in self.derived.upwards(lowest) {
             let before_restore = self.derived.total(directory).minus(new).minus(deleted_later);

@@ -205,8 +205,8 @@ impl State {
     /// The inodes that need a new version, each with its *floor*: the version that the new one must exceed. `self` is
     /// the state before the steps, and `changed` are the inodes that the steps have written or renamed.
     fn versions_to_exceed(&self, after: &State, steps: &[Step], changed: Vec<Ino>) -> BTreeMap<Ino, LogIndex> {
-        // If a step has given an inode a new version, that is the index of this entry so far. The final version must
-        // exceed the inode's version before the transaction.
+        // A step that changes an inode's version sets it to the index of this entry, for now. Such an inode must exceed
+        // its own version before the transaction.
         let entry_index = after.applied;
         let has_new_version = |ino: &Ino| after.version_of(*ino) == entry_index;
         let mut floors: BTreeMap<_, _> =

@@ -1,9 +1,11 @@
 //! The list of snapshots, and their schedules.
 //!
-//! A snapshot is a [`SnapshotRecord`] and a tree: a clone of the state without its sessions, locks and nodes. The clone
-//! shares all unchanged items with the live state. A *schedule* takes snapshots at an interval, and keeps a fixed
-//! number of them. When memory or disks are short, the cluster may delete scheduled snapshots early, but never manual
-//! ones.
+//! A snapshot keeps the file system as it was at one log entry, for users to read. It is not a Raft snapshot. It
+//! consists of a [`SnapshotRecord`] and a *tree*: a clone of the state without its sessions, locks and nodes. The clone
+//! shares all unchanged items with the live state.
+//!
+//! A *schedule* takes snapshots at an interval, and keeps a fixed number of them. When memory or disks are short, the
+//! cluster may delete scheduled snapshots early, but never manual ones.
 //!
 //! The type parameter `Tree` is always `State`. It is a parameter only so that this file need not import `State`.
 
@@ -35,12 +37,12 @@ pub struct Counters {
     pub(crate) next_number: u32,
     /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots. The estimate of the snapshots' memory
-    /// needs this count, because copying takes memory that a comparison of the trees can miss.
+    /// How many extents were copied between files while there were snapshots. The snapshots' memory is estimated by
+    /// comparing their trees, and this count covers what the comparison can miss:
     ///
-    /// Each tree has a map that counts the bytes in use of each body, and the trees share the unchanged parts of that
-    /// map. Copying an extent changes a count, so the live tree gets its own copy of that part. If the copied extent is
-    /// deleted again, the trees are equal, but that part still takes memory twice.
+    /// 1. A snapshot and the live tree share a map that counts the bytes in use of each *body* (an entry's file data).
+    /// 2. Copying an extent changes a count, so the live tree gets its own copy of that part of the map.
+    /// 3. The copied extent is deleted. The trees are equal again, but that part still takes memory twice.
     pub(crate) shared_extents: u64,
 }
 
