@@ -1,19 +1,18 @@
 //! Checks of permissions that need a caller's supplementary groups or capabilities.
 //!
 //! A FUSE request contains only the id of the calling thread (`tid`), and one user and group (the `credentials`). So
-//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply. The rights of a request stay
-//! *unknown* in two cases:
+//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply.
 //!
-//! * The caller is in a pid namespace that the mount cannot see. Most checks then assume no supplementary groups and no
-//!   capabilities.
-//! * The request has the credentials of another user than the thread's, so `/proc` shows the rights of the wrong user.
-//!   overlayfs sends such requests: it acts with the rights of the user who has mounted the overlay. Most checks then
-//!   assume that this user has capabilities only if it is root in the thread's user namespace.
+//! As in the kernel (`capable_wrt_inode_uidgid`), a capability applies only to files whose owner and group are mapped
+//! in the caller's user namespace. So root in a container may change the files of the container's users.
 //!
-//! A function that assumes something else says so.
+//! In two cases, the caller's rights stay *unknown*. Unless a function says otherwise, it then assumes the following:
 //!
-//! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
-//! owner and group are mapped there. So root in a container may change the files of the container's users.
+//! * `/proc` does not show the thread, as in a pid namespace that the mount cannot see. The caller is assumed to have
+//!   no supplementary groups and no capabilities.
+//! * The request has another user's credentials, so `/proc` shows the rights of the wrong user. overlayfs sends such
+//!   requests, because it acts as the user who has mounted the overlay. That user is assumed to have all capabilities
+//!   if it is root in the thread's user namespace, and otherwise none.
 
 use keelfs_base::proc::{self, field, status};
 use keelfs_fs::{Attributes, Credentials, FileKind};
@@ -98,9 +97,11 @@ pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes
 
 /// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits.
 ///
+/// Unlike the other checks, this one does not depend on the file. The capability counts only in a user namespace in
+/// which this machine's root is mapped, and so not in a rootless container.
+///
 /// The answer is no if the request has another user's credentials: a user's write through overlayfs must clear the
-/// bits, although it comes as root. And unlike the other checks, this one does not depend on the file. The capability
-/// counts only in a user namespace in which this machine's root is mapped, and so not in a rootless container.
+/// bits, although it comes as root.
 pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
     let Some(thread) = ThreadRights::read_if_own(tid, credentials) else { return false };
     let maps_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();

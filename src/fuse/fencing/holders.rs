@@ -1,9 +1,10 @@
-//! The processes that rely on the locks of this mount. When the mount's session ends, its locks are *lost*, and the
-//! changes of these processes must fail.
+//! Records the *holders* of this mount's locks: the local processes that rely on each lock.
 //!
-//! A holder is recorded from the grant of its lock until the cluster has answered the release. The record outlasts the
-//! program's unlock, because the session may have ended without the mount knowing yet. The mount may learn only from
-//! the answer to the release that the lock was lost, and must then still know the holder.
+//! The cluster grants a lock to the mount's *session*. If that session ends, as in a partition, its locks are *lost*,
+//! but their holders keep running. Their changes must then fail, so the mount must know who they are.
+//!
+//! A holder stays recorded after its unlock, until the cluster has answered the release. The mount may learn only from
+//! that answer that the lock was lost, and must then still know the holder.
 
 use crate::callers::lineage::Lineage;
 use crate::callers::process::{Process, Ticks};
@@ -12,7 +13,7 @@ use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 
-/// The processes of this machine that hold one lock. The cluster knows only the session and the owner.
+/// The processes of this machine that hold one lock. The cluster knows only the session and the lock's owner id.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalHolder {
     pub ino: Ino,

@@ -1,9 +1,11 @@
 //! What the mount records about the inodes and handles that the kernel refers to.
 //!
-//! A *handle* is the number of an open file or directory. The kernel *knows* an inode from the first reply that returns
-//! the inode, until it sends `forget`. An inode that has lost its last name must not be deleted while a program uses
-//! it, but the cluster sees no such use. So the mount counts the opens and the replies for each inode, and tells the
-//! proxy which inodes are *in use*. The [parent module](super) has the rules.
+//! The kernel refers to an inode in two ways. It has a *handle*, a number, for each open file or directory. And it
+//! *knows* an inode from the first reply that returns the inode, until it sends `forget`.
+//!
+//! The mount counts both, because an inode that has lost its last name must not be deleted while a program uses it. The
+//! cluster sees no such use. So the mount tells the proxy, its client of the cluster, which inodes are *in use*. The
+//! [parent module](super) has the rules.
 
 use crate::files::alias::Alias;
 use crate::files::overlay::Overlay;
@@ -42,7 +44,8 @@ pub struct Handles {
 /// the position of an entry in its directory.
 #[derive(Clone)]
 pub struct Cursor {
-    /// The first page that the last reply to the kernel has used, as the cookie after which that page begins.
+    /// The cookie after which the first page of the last reply begins. The kernel may pass only a part of a reply to
+    /// the program, so the next request may need that page again.
     pub page: u64,
     /// The cookie at which the listing ends. It is fixed when the listing begins, so later entries are left out.
     pub end: u64,

@@ -34,8 +34,8 @@ pub struct MountOptions {
     /// Operations wait for the cluster without a limit. `timeout` then limits only how long the mount waits when it
     /// ends.
     pub hard: bool,
-    /// If a container, or a service that the administrator has listed, has lost a lock or changes, the mount kills it,
-    /// so that it starts anew.
+    /// The mount restarts the containers that have lost a lock or unsent changes, for example in an outage. It does the
+    /// same for the services that the administrator has listed. docs/outages.md has the exact rules.
     pub restart: bool,
     /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
     /// [`Freshness::Confirmed`] asks a majority each time.

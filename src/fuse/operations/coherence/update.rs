@@ -4,14 +4,10 @@
 //! attributes or pages, or raise its size. An [`Update`] is the set of notifications that [one reply needs](super).
 //! Each inode has an *update lock*, so that only one request at a time sends an update.
 //!
-//! A notification has a side effect: the kernel discards the replies about that inode which are *in flight*, that is,
-//! sent by the mount but not yet processed by the waiting thread. Some replies must not be discarded, because they
-//! bring a value that no notification can bring, such as a new mode. These are *protected*. So a request first waits
-//! until the protected replies to other threads are processed, and then takes the lock.
-//!
-//! Cost: a notification blocks while the kernel is reading a page of the file, and only the mount's process can answer
-//! that read. If the process is killed meanwhile, the read is never answered, and the mount hangs until `umount -f`. To
-//! make that rare, a notification first waits a moment for such reads to end.
+//! A reply is *in flight* from when the mount sends it until the waiting thread has processed it. As a side effect of a
+//! notification, the kernel discards the replies in flight about that inode. But a reply may bring a value that no
+//! notification can bring, such as a new mode. Such a reply is *protected*: a request waits until the protected replies
+//! to other threads are processed, and only then takes the lock.
 
 use crate::kernel_cache::inode::{Caller, Update};
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -39,10 +35,11 @@ impl Call {
         Some(lock.lock_owned().await)
     }
 
-    /// As [`Call::lock_updates`], after the protected replies are processed. The request that had the lock before may
-    /// have added such a reply, so this waits a second time if necessary. There is no third wait: protected replies
-    /// delay a request only for a limited time, and the mount [checks new permissions](crate::operations::permissions)
-    /// itself in case their reply is discarded.
+    /// As [`Call::lock_updates`], after the protected replies are processed.
+    ///
+    /// The request that had the lock before may have added a protected reply, so this waits a second time if necessary.
+    /// There is no third wait, so that the delay is limited. A protected reply may then be discarded. For that case,
+    /// the mount [checks new permissions](crate::operations::permissions) itself.
     pub(super) async fn lock_after_protected(&self, ino: Ino) -> Option<UpdateGuard> {
         self.wait_for_protected(ino).await;
         let lock = self.lock_updates(ino).await?;
@@ -89,7 +86,9 @@ impl Call {
     ) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
-            // The update would block on a page that is being read. So wait for the reads at all offsets of the file.
+            // The update blocks while the kernel is reading a page of the file, and only this process can answer that
+            // read. If the process is killed meanwhile, the mount hangs until `umount -f`. To make that rare, first
+            // wait a moment for the reads at all offsets of the file.
             let _ = timeout(PAGE_READS_TIME, mounted.files.overlay().page_reads_ended(ino, u64::MAX)).await;
             let run = move || {
                 update(&mounted);
@@ -131,9 +130,10 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         notifier.extend(ino, min_size);
     }
 
-    // Record the notifications once more. For `PROCESS_TIME` after a notification is recorded, the mount delays
-    // protected replies, because the kernel might discard them. The first record was made when the update was planned,
-    // and that time may have run out during the steps above. `min_size` is the size that the kernel now has at least.
+    // The kernel might discard a protected reply that closely follows a notification. So the mount delays such replies
+    // for `PROCESS_TIME` after it has recorded a notification. That time began when this update was planned, and may
+    // have run out during the steps above. So record the notifications again. The kernel's size is now at least
+    // `min_size`.
     inodes.with(ino, |inode| {
         inode.size.is_extending = false;
         inode.note_invalidation(min_size, caller);
