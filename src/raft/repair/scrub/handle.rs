@@ -1,12 +1,16 @@
 //! What other tasks see of the scrub: they request passes, and read the status.
 //!
 //! A *pass* of the [scrub](super) verifies everything that this node stores, and describes each damaged part in a
-//! *finding*. A new pass begins without findings, and may take days to reach the same damage again. So the node's
-//! status lists damage from three sources, each until no file needs the damaged body:
+//! *finding*. Such a part may be a *body*: the file data that a log entry carries.
+//!
+//! A new pass begins without findings, and may take days to reach the same damage again. So the node's status lists
+//! damage from three sources:
 //!
 //! * the findings of the current or last pass;
 //! * the *known damage*: unrepaired bodies that reads and earlier passes have found ([`super::known_damage`]);
 //! * the bodies that were missing when `keelfs recover` restarted the cluster ([`super::lost_bodies`]).
+//!
+//! Damage to a body that the node no longer needs is dropped from the list.
 
 use super::findings::{is_list_full, is_needed};
 use crate::parts::Parts;
@@ -78,10 +82,9 @@ impl ScrubHandle {
             }
         }
 
-        // So far, `damaged` is only the count of the pass: its repaired (`mended`) and its unrepaired parts. It must
-        // also include the lost bodies and the known damage, which the pass may not have reached yet. But one body can
-        // be lost, known to be damaged, and among the findings, so the sum of these three counts would be too high. The
-        // largest of them is a lower bound.
+        // `damaged` counts the repaired (`mended`) and the unrepaired parts, but only those that the pass has reached.
+        // Raise it to cover the other sources. One body can be lost, known to be damaged, and among the findings, so
+        // take the largest of these three counts, and not their sum.
         let unrepaired_findings = status.findings.iter().filter(|finding| !finding.mended).count();
         let unrepaired_at_least = lost.count.max(unrepaired_findings as u64).max(known.len() as u64);
         status.damaged = status.damaged.max(status.mended + unrepaired_at_least);

@@ -1,14 +1,13 @@
 //! [Defragments](super) files, one range at a time.
 //!
 //! File data is stored in the *bodies* of log entries, so a file that was written in small pieces consists of many
-//! extents. In a *rewrite*, the leader reads such pieces from its log, and proposes them as one new body, which
-//! replaces them. Then it pauses. A periodic scan has found the *windows*, ranges of about one mebibyte, that are worth
-//! a rewrite, and has put them into `tracker`.
+//! extents. A periodic scan finds the *windows*, ranges of about one mebibyte, that are worth defragmenting, and puts
+//! them into `tracker`. In a *rewrite*, the leader reads a window's pieces from its log, and proposes them as one new
+//! body, which replaces them. Then it pauses.
 //!
-//! The *gain* of a rewrite is the bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is
-//! *urgent* if its gain is at least [`URGENT_GAIN_PERCENT`] percent of the bytes that it writes.
-//!
-//! A rewrite takes space before it frees any. So the less space is free, the fewer windows are rewritten.
+//! A rewrite takes space before it frees any. So as the disks fill, first only *urgent* rewrites run, and then no
+//! windows are rewritten at all. A rewrite is urgent if its *gain* is at least [`URGENT_GAIN_PERCENT`] percent of the
+//! bytes that it writes. The gain is the bytes that it frees, plus a fixed amount for each extent that it saves.
 
 use super::pace::{Pace, URGENT_GAIN_PERCENT};
 use super::task::{IDLE_TIME, Rewriter};
@@ -37,8 +36,8 @@ impl Rewriter<'_> {
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.tracker.due(gain_min) {
-            // Stop only if both signs agree: the last scan has found a disk short of space (`has_space`), and a
-            // majority can now store only a little more (`writable_bytes`).
+            // `has_space` is false if the last scan has found any disk short of space. Even then, rewrites go on while
+            // the disks of a majority have enough room (`writable_bytes`).
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
