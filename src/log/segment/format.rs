@@ -4,6 +4,10 @@
 //! record at the start of each segment, and the Seal record, a table of contents that ends a full segment. The
 //! *sequence* is the number of a segment, which is also in the file's name.
 //!
+//! A record has a header, a table of checksums, a *command* and a *body*. The header and the table are together the
+//! *head*. In an entry, the command says what to do, and the body has the file data, if any. In other records, the
+//! command holds the record's own data, such as a vote.
+//!
 //! The layout gives the offset and the length of each field. All numbers are little-endian.
 //!
 //! ```text
@@ -25,9 +29,6 @@
 //!          60  4  CRC32C of salt, 0..60              64 4n  table: CRC32C of each 16 KiB of the body
 //!                                                           command │ zeros │ body │ zeros to 64
 //! ```
-//!
-//! Every record has a *command* and a *body*, which may be empty. In a record that is no entry, the command holds the
-//! record's data, such as a vote. The header of a record and its table of checksums are together the *head*.
 //!
 //! The *id* of an Entry or Repair record is that of its entry. An Import record has only the index of the entry to
 //! which its body belongs. A Truncate record has the id of the last entry that it keeps. In all other records, the id
@@ -62,7 +63,7 @@ pub const FORMAT: u32 = 2;
 pub const HEADER_BYTES: usize = 64;
 /// Records start at multiples of this number of bytes.
 pub const RECORD_ALIGN: u64 = 64;
-/// Bodies of at least this size are aligned, and their space is released when they are dead.
+/// Bodies of at least this size are aligned, and their space is released when they are no longer needed.
 pub const LARGE_BODY_BYTES: u32 = 64 << 10;
 const LARGE_BODY_ALIGN: u64 = 4 << 10;
 /// Bytes of one row of a Seal record.

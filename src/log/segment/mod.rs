@@ -1,10 +1,11 @@
 //! One segment file.
 //!
 //! A segment is a preallocated file with a sequence of records ([`mod@format`]). Its number is called its *sequence*.
+//! A caller finds the [`Position`] of a record in the log's index in memory, and reads the record here.
+//!
 //! The writer appends to the newest segment. When that is full, the writer [*seals*](seal) it: it adds a Seal record,
-//! a table of contents. That has one *row* for each record that stores an entry or a body, or that *truncates* the Raft
-//! log: removes entries from its end. A caller finds the [`Position`] of a record in the log's index in memory, and
-//! reads the record here.
+//! a table of contents. The table has one *row* for each stored entry or *body* (an entry's file data), and for each
+//! *truncation*, which removes entries from the end of the Raft log.
 //!
 //! | file | what it holds |
 //! |---|---|
