@@ -115,6 +115,7 @@ impl Staging {
     /// The root has extended attributes that record the nightly backups, and these must survive the restore. The target
     /// will get the attributes of the hidden directory, so copy the records there.
     async fn preserve_nightly_records(&self) -> Result<(), Failure> {
+        // The target exists, so it is the `parent` of the hidden directory.
         let target_now = read_attributes(&self.steps.client, &self.plan.parent).await?;
         record::copy(&self.steps.client, target_now.xattrs, self.ino()).await
     }
