@@ -87,14 +87,11 @@ pub const EXCHANGED_NAME_BYTES: usize = 16;
 /// * The *dependencies* of an answer: the objects whose change would outdate it. If there are more, the mount does not
 ///   cache the answer.
 pub const OBJECTS_MAX: usize = 8192;
-/// Highest number of a file's names among the dependencies of an answer about that file. If the file has further names,
-/// the answer depends on their directories instead, because an entry that touches a name also touches its directory.
+/// An answer about a file depends on each of the file's names. This is the highest number of names that it lists. Each
+/// further name is represented by its directory, because a log entry that touches a name also touches its directory.
 ///
-/// The number must not be below 16, for the sake of mounts of earlier releases:
-///
-/// 1. Such a mount must not let the kernel cache an answer in which a directory stands for a name.
-/// 2. It does not check for that. It only keeps answers with more than 16 dependencies out of the kernel's cache.
-/// 3. A directory stands for a name only after 16 names are listed, so the answer has at least 17, and is kept out.
+/// The number must not be below 16. A mount of an earlier release must keep such a shortened answer out of the kernel's
+/// cache, but does so only for answers with more than 16 dependencies.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
 /// Highest number of directories that stand for a file's further names. If a file has names in more directories, mounts
 /// cache no answers about the file.
@@ -103,8 +100,8 @@ pub const DEPENDENT_DIRECTORIES_MAX: usize = 500;
 pub const LOCKS_PER_INODE_MAX: usize = 10_000;
 /// Highest number of entries in one answer to `Sessions`.
 pub const SESSION_ANSWER_ENTRIES_MAX: usize = 1000;
-/// An answer to `Sessions` counts the locked, the ephemeral and the nameless files of a session, each up to this
-/// number.
+/// An answer to `Sessions` counts a session's locked files, its ephemeral files, and the files without a name that it
+/// may have open. Each count stops at this number.
 pub const SESSION_FILES_COUNTED_MAX: usize = 1000;
 /// An answer to `Locks` ends with the inode that reaches this number of locks …
 pub const LOCK_ANSWER_ENTRIES_MAX: usize = 1000;
@@ -119,11 +116,13 @@ pub const SESSION_TTL_NS: u64 = 30_000_000_000;
 pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_000_000;
 
 // Write-behind, outages, and reports on clients
+//
+// A mount with *write-behind* changes inodes in its own memory, queues the changes, and sends them in the background.
+// The cluster must first *delegate* these inodes to the mount, which reserves them for that mount.
 
 /// Highest number of mounts that write behind at the same time.
 pub const DELEGATIONS_MAX: usize = 32;
-/// Highest number of inodes that are *delegated* to one mount, including the directories above them. The cluster
-/// reserves a delegated inode for the mount, which can then change it in memory, and queue the changes.
+/// Highest number of inodes that are delegated to one mount, including the directories above them.
 pub const DELEGATED_INODES_MAX: usize = 16_384;
 /// Highest number of inodes that a mount asks for in one *grant*, the log entry that delegates inodes to it.
 pub const GRANT_INODES_MAX: usize = 256;
@@ -158,8 +157,8 @@ pub const ACTIVE_PATHS_MAX: usize = 30;
 /// The files that a restore has replaced become *orphans*: they have no name, but mounts may still have them open. To
 /// tell which mounts may still use such a file, a node examines at most so many orphans for each mount.
 pub const ORPHANS_EXAMINED_MAX: usize = 10_000;
-/// The times that a mount may choose for how long it can be silent without losing its delegation, in nanoseconds: from
-/// ten seconds to an hour. A shorter time could pass during an election.
+/// A mount that is silent for too long loses its delegation. The mount chooses that time from this range, in
+/// nanoseconds: from ten seconds to an hour. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 
 // Snapshots of the tree
