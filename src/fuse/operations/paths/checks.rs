@@ -1,9 +1,11 @@
 //! Checks whether a name may be cached, and whether a cached name is still right.
 //!
 //! The reply to a lookup may let the kernel cache the name, or that the name does not exist, for 40 ms. The mount
-//! cannot take that back, so another client's change of the name must [wait until it has expired](super). For that, the
-//! mount records each cached name as a *grant*. It records the grant first, and only then checks the name. In the other
-//! order, a change could arrive between the two steps, find no grant, and not wait.
+//! records this permission as a *grant*. A grant cannot be taken back, so another client's change of the name must
+//! [wait until the grant has expired](super).
+//!
+//! The mount records the grant first, and only then checks the name. In the other order, a change could arrive between
+//! the two steps, find no grant, and not wait.
 
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
@@ -38,8 +40,8 @@ impl Call {
             return false;
         }
 
-        // The mount must not have heard of a change of the name since the lookup. The proxy's cache shows that: while
-        // it has a lease, it drops an answer as soon as it hears of a change that touches the answer.
+        // The name must not have changed since the lookup. While the proxy has a *lease*, it hears of every change, and
+        // drops the affected answers from its cache. So the answer to the lookup must still be there.
         let is_unchanged = self.proxy().has_lease() && self.cached(&lookup_query(&name.at)).is_some();
         is_unchanged && self.is_right(&name).await
     }
@@ -58,11 +60,11 @@ impl Call {
     /// `chmod` use the kernel's values, which only a new lookup would update. An inode with an ACL never passes,
     /// because nothing shows whether a cached ACL is current.
     async fn kernel_has_permissions_of(&self, current: &Attributes) -> bool {
-        let is_known = self.inodes().with(current.ino, |inode| {
+        let are_current = self.inodes().with(current.ino, |inode| {
             inode.note_attributes(current);
             inode.has_known_permissions() && !inode.may_have_acl()
         });
-        if is_known != Some(true) {
+        if are_current != Some(true) {
             return false;
         }
         self.ask(ask::list_xattrs(current.ino)).await.is_ok_and(|names| !lists_acl(&names))

@@ -1,14 +1,11 @@
 //! Plans how programs that use inotify learn of a write, a close or a change of attributes on another mount.
 //!
 //! A child process of the mount *replays* each such event: it makes a system call that raises the same inotify event,
-//! and that changes nothing. For example, for a close of `d/a`, it opens `d/a` for writing and closes it. During the
-//! call, the mount decides which inode the child finds at the name, or is *shown* there. A [*step*](super) is the call
-//! together with that choice.
+//! and that changes nothing. For example, for a close of `d/a`, it opens `d/a` for writing and closes it.
 //!
-//! The child is usually shown the *present* inode, which has the name now. If there is none, or if it must not be
-//! opened, the child is shown a *placeholder*, an inode that is not in the tree. That has a cost, because the kernel
-//! then drops the present inode at that name from its cache. A file that is open there appears as deleted in `/proc`,
-//! and a file system that is mounted there is unmounted.
+//! The tree may have changed since the event, so the mount chooses which inode the child finds at the name. It usually
+//! *shows* the *present* inode, which has the name now. If there is none, or if it must not be opened, the mount shows
+//! a *placeholder*, an inode that is not in the tree. A [*step*](super) is one call together with that choice.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
@@ -19,7 +16,7 @@ use keelfs_proxy::Failure;
 
 impl Planner<'_> {
     /// Whether the event must wait until its file is no longer open on this mount. That is so for the close of an
-    /// executable file: such a close is replayed on a placeholder, which would make the open file appear as deleted.
+    /// executable file, which is replayed on a placeholder. The open file would then appear as deleted in `/proc`.
     pub async fn must_defer(&self, event: &Event) -> bool {
         let closes_open_file = event.kind == EventKind::Close && self.mounted.files.handles().is_open(event.ino);
         if !closes_open_file {
@@ -49,14 +46,16 @@ impl Planner<'_> {
         if let Some(call) = call_for_inode(event, name.at.path(), name.present) {
             steps.push(name.step(call, Shown::Inode(shown)));
         }
-        let reaches_events_inode = shown == event.ino;
-        if !reaches_events_inode && let Some(call) = self.call_at_present_path(event).await? {
+        // If that step shows another inode, the watchers of the changed inode need a call of their own.
+        let shows_changed_inode = shown == event.ino;
+        if !shows_changed_inode && let Some(call) = self.call_at_present_path(event).await? {
             steps.push(call.into());
         }
         Ok(steps)
     }
 
-    /// Whether a placeholder in place of the inode `present` would harm an open file or a mounted file system.
+    /// Whether a placeholder would do harm. It makes the kernel drop the inode `present` at that name from its cache. A
+    /// file that is open there then appears as deleted in `/proc`, and a file system mounted there is unmounted.
     fn placeholder_would_harm(&self, event: &Event, name: &EventName, present: Ino) -> bool {
         // `must_defer` has already checked the event's own file.
         let is_other_and_open = present != event.ino && self.mounted.files.handles().is_open(present);
