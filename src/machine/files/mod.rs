@@ -5,7 +5,7 @@
 //!
 //! 1. It reads the file and its version.
 //! 2. The module `filter` runs `sed`.
-//! 3. The modules `refusals` and `unread` check that the command has acted as a filter.
+//! 3. The modules `refusals` and `unread` check that the output is a new content, and not just a message.
 //! 4. The module `swap`, or `draft` with `--rename`, stores the output if the version is still the same.
 //!
 //! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local

@@ -1,6 +1,9 @@
 //! Decides whether a machine may stop its node. These functions only compute: the [parent module](super) asks the
 //! cluster, and explains the order of the steps.
 //!
+//! Machines take *turns* to stop their nodes, so that a majority keeps running. A machine asks for the turn, or
+//! announces its shutdown, with a *notice*: a session in the cluster, which the other machines can see.
+//!
 //! A *roster* is the list of the members, as one node knows it. Only the leader's roster says which members respond.
 
 use crate::fs::SessionId;
@@ -96,7 +99,7 @@ pub fn check_majority(reports: &[NodeReport], roster: &Roster, node: NodeId) -> 
     Ok(())
 }
 
-/// Fails if this node lacks files that its next start needs. It may have the only copy of them, while it runs.
+/// Fails if this node lacks files that its next start needs. The running node may have the only copy of their data.
 pub fn check_can_start(reports: &[NodeReport], node: NodeId) -> Result<(), Obstacle> {
     let lacks_files = reports.iter().any(|report| report.id == node && report.data_missing.is_some());
     if lacks_files { Err(Obstacle::MayNotStart(node)) } else { Ok(()) }

@@ -61,8 +61,8 @@ fn inherited_history(key: &SubjectKey, history: History, has_rebooted: bool) -> 
         // A boot gives a failed unit a new chance. So forget that the unit had failed by itself (`Unrelated`, which
         // only units get), or that keelfs had started it in vain (`GivenUp`).
         (_, History::Unrelated) | (SubjectKey::Unit(_), History::GivenUp) if has_rebooted => None,
-        // The container ran, or should have run, when the machine went down. That differs from a failure of only the
-        // mount: after a boot, a container without a restart policy is meant to stay down.
+        // The container ran, or was expected back (`Awaited`), when the machine went down. This case has a history of
+        // its own, because after a boot, a container without a restart policy is meant to stay down.
         (SubjectKey::Container(..), History::Runs | History::Awaited) if has_rebooted => Some(History::BeforeBoot),
         // The end of the former mount may have harmed a subject that ran. It is awaited until it works on the new one.
         (_, History::Runs) => Some(History::Awaited),
