@@ -1,23 +1,17 @@
 //! Cluster time: a monotonic clock in nanoseconds that only leaders advance. (LogCabin calls it ClusterClock.)
 //!
-//! A leader stamps each entry with the time of its previous stamp, plus the time that has passed on its own monotonic
-//! clock since then. A stamp is never earlier than that of the last applied entry.
+//! All replicas must agree on when a file expires, so no node may decide that by its own clock. Instead, the leader
+//! writes the time into each entry. This *stamp* is the leader's previous stamp, plus the time that has passed on its
+//! own monotonic clock since then.
 //!
 //! Cluster time stands still while there is no leader, and a new leader continues from the last entry that it has
 //! applied. If there was no leader for longer than a failover takes, the new leader first asks the voters how much time
 //! has passed, and adds what a majority confirms (`members::downtime`). So cluster time may fall behind real time, but
 //! is never ahead of it by more than the drift between two clocks: files expire late, never early.
 //!
-//! Two entries may enter the log in another order than they were stamped. Cluster time is monotonic nevertheless,
-//! because the state machine never lets its time fall.
-//!
 //! Cluster time can advance while no client can be heard. For example, a leader loses its majority for a minute, and
 //! then regains it in the same term. Its next stamp is a minute later than its previous one, so every client seems to
 //! have been silent for a minute. The code that expires sessions must allow for that (`node::expiry`).
-//!
-//! The same happens if the leader's process is stopped by SIGSTOP, because its monotonic clock, `CLOCK_MONOTONIC`,
-//! keeps running. The leader then adds the pause to the cluster time. The pause cannot be counted twice: if another
-//! leader was elected meanwhile, the entries that the old leader stamps after the pause are never committed.
 
 use keelfs_fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;
@@ -50,7 +44,10 @@ impl Clock {
     }
 
     /// The cluster time with which to stamp a proposal in `term`, at `now`. `applied` is the cluster time of the last
-    /// entry applied here. The results never fall within a term.
+    /// entry applied here. A stamp is never earlier than `applied`, or than the previous stamp of this term.
+    ///
+    /// Two entries may enter the log in another order than they were stamped. Cluster time is monotonic nevertheless,
+    /// because the state machine never lets its time fall.
     pub fn stamp(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
         let mut last_reading = self.last_reading.lock();
         let time = time_at(*last_reading, term, applied, now);
@@ -72,6 +69,8 @@ impl Clock {
 fn time_at(last_reading: Option<Reading>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
     match last_reading {
         Some(last) if last.term == term => {
+            // This includes a pause by SIGSTOP, in which `CLOCK_MONOTONIC` keeps running. No pause is counted twice: if
+            // another leader was elected meanwhile, the entries that this node stamps afterwards are never committed.
             let elapsed = now.saturating_duration_since(last.at).as_nanos() as u64;
             ClusterTime(last.time.0.saturating_add(elapsed)).max(applied)
         }

@@ -1,7 +1,8 @@
-//! Replaces one damaged or missing body with the copy of a peer.
+//! Replaces one damaged or missing *body*, the file data of a log entry, with the copy of a peer.
 //!
 //! When a read of a file or the scrub finds that a body fails its checksums, another node usually has an intact copy.
-//! Only a *needed* body is fetched: one to which a file refers, and which this node may not free as a witness.
+//! Only a *needed* body is fetched: one to which a file refers. A witness keeps only recent bodies, and so does not
+//! need the older ones.
 //!
 //! Each read of a damaged body asks for its repair, and a program may read the body all the time. So [`repair_body`]
 //! does not try the same body again within [`REPAIR_AGAIN_AFTER`], unless the last try has succeeded.
