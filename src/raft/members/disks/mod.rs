@@ -81,8 +81,11 @@ impl Disks {
         }
     }
 
-    /// The space on this node's disk, counted in three ways. `free` excludes the reserve, and `all` includes it.
-    /// `with_reserve` includes the reserve except for one segment, which is kept for votes and entries without bodies.
+    /// The space on this node's disk, counted in three ways:
+    ///
+    /// * `free` excludes the reserve.
+    /// * `with_reserve` includes the reserve except for its last log segment, which bodies may not use.
+    /// * `all` includes the whole reserve, even the `VOTES_BYTES` at the end of that segment.
     pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
