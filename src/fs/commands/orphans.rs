@@ -11,8 +11,8 @@
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
 //!
-//! A session cannot release its hold on an orphan that it has *borrowed*: that is delegated to it for write-behind. The
-//! mount queues its changes to borrowed inodes, and a queued change may still need the orphan.
+//! With write-behind, the cluster delegates inodes to a mount, which has then *borrowed* them, and queues its changes
+//! to them. A session cannot release its hold on a borrowed orphan, because a queued change may still need the orphan.
 //!
 //! This file maintains three maps of the state:
 //!

@@ -14,14 +14,9 @@
 //! client that changes the inode renews its deadline. The expiry of a file changes its directory too, but renews
 //! nothing: otherwise an abandoned tree would need one more hour for each of its levels to disappear.
 //!
-//! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. So an
-//! inode alone says whether it expires, also to snapshots and backups. That would not be so if the cluster checked
-//! where a file is only when its deadline is due. Cost: that entry visits all names below the directory.
-//!
-//! Decision: the end of a folder deadline does not count as a change of the inode, and leaves its ctime alone. No cache
-//! needs to be invalidated, because no client caches a remaining time. But the next incremental backup must save the
-//! inode without its deadline. Such a backup saves all that is below a directory that is marked as
-//! [moved](Inode::moved). So a directory also gets that mark without a move, when folder deadlines end below it.
+//! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. Cost:
+//! that entry visits all names below the directory. The alternative is to check where a file is only when its deadline
+//! is due. But then a snapshot or a backup could not tell from an inode alone whether it expires.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind};
@@ -131,6 +126,9 @@ impl State {
     }
 
     /// End the deadline that an inode has from its folder.
+    ///
+    /// Decision: this does not count as a change of the inode, and leaves its ctime alone. No cache needs to be
+    /// invalidated, because no client caches a remaining time. For incremental backups, see `mark_moved`.
     pub(super) fn end_folder_deadline(&mut self, ino: Ino) {
         if self.inodes.get(&ino).is_some_and(Inode::expires_inside) {
             self.put_deadline(ino, ExpirySetting::Unset);
@@ -195,6 +193,8 @@ impl State {
         }
     }
 
+    /// Make the next incremental backup save all that is below this directory, by marking it as [moved](Inode::moved).
+    /// The end of a folder deadline is no change of the inode, so the backup would otherwise miss it.
     fn mark_moved(&mut self, entry: &Entry, directory: Ino) {
         self.update_inode(directory, |inode| inode.mark_moved(entry.index));
     }

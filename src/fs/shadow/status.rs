@@ -1,5 +1,6 @@
 //! What a node tells a mount with write-behind about its *delegation*: the inodes that the mount, their *holder*, may
-//! change without asking the cluster.
+//! change without asking the cluster. The holder puts these changes into a *queue*, and sends them later as entries for
+//! the log.
 //!
 //! For example, a mount wants to change `/a`. It sends a *grant*, a log entry that adds `/a` to its delegation. The
 //! node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`: a copy of its metadata. From such images
@@ -23,12 +24,14 @@ pub struct DelegationStatus {
     pub delegation: Option<LogIndex>,
     /// If the session has a delegation: why the holder is asked to return it, or `None` if the holder may keep it.
     ///
-    /// If the session has none: `Cause::View` if no delegation may begin now, and otherwise `None`. A snapshot or a
-    /// view for a backup must contain all queued changes, and so waits until the delegations have ended.
+    /// If the session has none: why no delegation may begin now, or `None`. `Cause::View` means that a snapshot or a
+    /// backup is about to capture the tree. The captured tree must contain all queued changes, so the capture waits
+    /// until the delegations have ended.
     pub recalled: Option<Cause>,
-    /// The leader's wall clock when it stamped the latest entry of the session's queue. The holder must give times to
-    /// the files that it changes without asking the leader. So it estimates the leader's clock from two readings:
-    /// `clock` and `answered`.
+    /// The leader's wall clock when it gave the latest entry of the session's queue its timestamp.
+    ///
+    /// The holder sets the times of the files that it changes, and cannot ask the leader each time. So the holder
+    /// estimates the leader's clock from `clock` and `answered`.
     pub clock: Timestamp,
     /// The leader's wall clock when it responded. `None` if the leader is of an earlier release. Such releases must
     /// still be able to decode the status, so this field is sent separately, in the body of the response.

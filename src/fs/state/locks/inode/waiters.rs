@@ -90,18 +90,16 @@ impl InodeLocks {
 
     /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
     ///
-    /// The list is for the detection of deadlocks, which also follows the blockers of each blocker. So the list may
-    /// omit owners that block an owner in the list.
-    ///
-    /// For example, A holds a range, B and then C wait for it exclusively, and D requests a part of it. The search goes
-    /// backwards through the queue, and stops at C, from which the detection reaches B and A. The same holds for any
-    /// exclusive waiter whose range contains the requested one: each earlier waiter or held lock that blocks the
-    /// request either blocks that waiter too, or has the same owner as that waiter.
+    /// The list may be incomplete. It is for the detection of deadlocks, which also follows the blockers of each
+    /// blocker, and so finds the rest. For example, A holds a range, B and then C wait for it exclusively, and D
+    /// requests a part of it. The list for D has only C, from which the detection reaches B and A.
     fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         let earlier_waiters = self.waiting.iter().take(position).rev();
         for earlier in earlier_waiters.filter(|waiter| conflicts(waiter, request)) {
             found.push(Claimant::of(earlier));
+            // The search can stop at an exclusive waiter for the whole requested range. Each remaining blocker of the
+            // request either blocks this waiter too, or has the same owner as this waiter.
             if earlier.mode == LockMode::Exclusive && contains(earlier.range, request.range) {
                 return found;
             }
