@@ -70,7 +70,7 @@ impl Writers {
         self.includes_all || self.sids.contains(&sid)
     }
 
-    /// A service in another cgroup than all writers has nothing to do with them.
+    /// Whether this program has nothing to do with the writers: it is a service, and no writer shares its cgroup.
     fn are_unrelated_to(&self, program: &Program) -> bool {
         let may_share_cgroup = self.includes_all || self.cgroups.contains(&program.cgroup);
         program.is_service && !may_share_cgroup
@@ -124,7 +124,8 @@ impl Loss {
         if self.writers.are_unrelated_to(program) {
             return false;
         }
-        // The sync of any directory may be meant for the lost changes. So may any sync, if their inodes are unknown.
+        // The sync of a directory may be meant to cover the lost changes, whichever directory it is. The sync of a file
+        // may be meant to cover them only if the mount does not know which inodes have lost changes.
         let are_inodes_unknown = self.inodes.is_none();
         is_directory || are_inodes_unknown
     }

@@ -1,10 +1,13 @@
 //! Tells the proxy, the mount's client of the cluster, which inodes are *in use* on this mount. The cluster keeps an
 //! *orphan*, an inode without names, until each mount has reported it as unused.
 //!
-//! An open inode is in use. A working directory is in use too, but the mount cannot see that. It sees only that the
-//! kernel *knows* the inode: from a reply that returns the inode, a *lookup*, until the kernel sends `forget`. The
-//! kernel also knows inodes that it has merely cached, and counting those would keep deleted files for a long time. So
-//! a lookup counts as a use only [if the kernel will promptly forget the inode](super) once it is unused:
+//! The mount has two counts for each inode: its opens, and its *lookups*, the replies that have returned the inode to
+//! the kernel. The kernel *knows* the inode from the first lookup until it sends `forget`.
+//!
+//! An open inode is always in use. An inode that is only known may be in use, for example as a working directory, or
+//! may merely be cached. The mount cannot see which, and counting cached inodes would keep deleted files for a long
+//! time. So a lookup counts as a use only [if the kernel will promptly forget the inode](super) once it is unused.
+//! There are two such cases:
 //!
 //! * Since Linux 6.18, the kernel forgets unused inodes on the mount's request.
 //! * Any kernel forgets an unused inode whose last name was removed through this mount.

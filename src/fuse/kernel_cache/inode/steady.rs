@@ -7,18 +7,21 @@
 //! But the kernel decides nothing by the times. Only the mode, the owner, the link count and the size are *decisive*.
 //! So the kernel may also cache *steady* attributes: its copy certainly has the newest decisive ones.
 //!
-//! A change of a decisive attribute *lowers* the [`Steadiness`], because the kernel may discard the reply that brings
-//! the new value. [`KernelInode::settle`] restores the steadiness after a wait in which no decisive attribute has
-//! changed. A write, `chmod` or `chown` of this mount needs no such wait, because the kernel itself applies that change
-//! to its copy before the call returns.
+//! A reply does not always reach the copy: the kernel *discards* the reply if anything has updated the copy since the
+//! request began. So a change of a decisive attribute *lowers* the [`Steadiness`]: from `Steady` to `Grown` if the file
+//! has only grown, and otherwise to `Unsteady`.
+//!
+//! [`KernelInode::settle`] restores the steadiness after a wait in which no decisive attribute has changed. A write,
+//! `chmod` or `chown` of this mount needs no such wait, because the kernel itself applies that change to its copy
+//! before the call returns.
 
 use super::known::{DecisiveAttributes, KernelInode, Permissions, Steadiness};
 use super::replies::Caller;
 use keelfs_fs::{AttributeChanges, Attributes, FileKind};
 
 impl KernelInode {
-    /// Whether the kernel may cache the `replied` attributes although they have not settled. The caller of this method
-    /// must also check that the inode has no ACL.
+    /// Whether the kernel may cache the `replied` attributes although they have not settled. `caller` is the thread
+    /// that gets the reply. Caching also requires that the inode has no ACL, which must be checked separately.
     ///
     /// The mount later ends the caching with a notification, a FUSE message that needs no request. Any notification
     /// makes the kernel discard the replies that it has not processed yet. With steady attributes that is harmless:

@@ -1,9 +1,11 @@
 //! Reads and changes the attributes of an inode, as for `stat` and `chmod`.
 //!
-//! The kernel also asks for attributes on its own: before it seeks to the end of a file, reads cached pages, or
-//! searches a directory. It then uses its own copy of the attributes, and its cached pages and names. A reply normally
-//! updates that copy. But the kernel *discards* the reply if anything else, such as a write, has updated the copy since
-//! the request began. So the mount corrects the kernel's caches before it replies
+//! The kernel keeps its own copy of an inode's attributes. It asks for the attributes before it seeks to the end of a
+//! file, reads cached pages, or searches a directory. The reply normally updates the copy, and the kernel then goes on
+//! with the copy and with its cached pages and names.
+//!
+//! But the kernel *discards* the reply if anything else, such as a write, has updated the copy since the request began.
+//! So a correct reply is not enough: the mount also corrects the kernel's caches before it replies
 //! ([`coherence`](crate::operations::coherence)).
 
 use super::handle::reads_pages;
@@ -92,10 +94,11 @@ impl Call {
         match size {
             None => {
                 self.inodes().with(ino, |inode| inode.note_own_setattr(&attributes, &changes));
-                // The kernel never discards the reply to a change of attributes. If the caller processed this reply
-                // late, an old size could therefore replace a newer one. Two measures prevent that. This reply has the
-                // newest attributes. And later replies with a larger size wait for `PROCESS_TIME`, in which the caller
-                // is expected to process this reply.
+                // The kernel never discards the reply to a change of attributes. The reply takes effect only when the
+                // calling thread runs again, so its size could replace a newer one. Two measures prevent that:
+                //
+                // * This reply has the newest attributes that the mount has seen.
+                // * Later replies with a larger size wait for `PROCESS_TIME`, within which the thread should have run.
                 let newest = self.before_unconditional_reply(attributes, PROCESS_TIME).await;
                 Ok(newest)
             }

@@ -5,8 +5,8 @@
 //! called [*aliases*](crate::files::alias).
 //!
 //! The kernel may cache two things of a reply: the inode's attributes, and the name itself, or that the name does not
-//! exist. The mount cannot make the kernel drop a name, so it must know when each name expires. It therefore records a
-//! [*grant*](crate::operations::paths) for each name that the kernel may cache.
+//! exist. The mount cannot safely make the kernel drop a name early, so it must know when each name expires. It
+//! therefore records a [*grant*](crate::operations::paths) for each name that the kernel may cache.
 
 use super::entry::Entry;
 use crate::abi::translate;
@@ -40,9 +40,9 @@ impl Call {
         // The kernel has checked the caller's right to search the directory, but perhaps by outdated permissions.
         self.check_lookup(at.parent).await?;
 
-        // If the parent is an alias, the lookup is answered from the snapshots, with one exception. A program may still
-        // have the made-up `.snapshots` open after a real directory of that name has been created. The lookup then goes
-        // to the real directory, or fails with `ESTALE` unless the caller is root or its owner, and may write to it.
+        // A lookup in an alias is answered from the snapshots, with one exception. A real directory `.snapshots` may
+        // have been created while a program has the made-up one open. The lookup then goes to the real directory.
+        // `real_directory` checks the caller's right to that directory, and otherwise fails with `ESTALE`.
         let parent = match self.handles().alias(at.parent) {
             None => at.parent,
             Some(alias) => match Box::pin(self.real_directory(alias)).await? {
@@ -77,10 +77,12 @@ impl Call {
         let entry = self.entry(found).await?;
         let may_cache_name = self.try_grant_name(at, &found).await;
 
-        // The mount must learn when the caller processes this reply, because the kernel's cache time for the name
-        // begins only then. `/proc` usually shows that moment, but may not if the caller's process has several threads.
-        // The only sure sign is then the caller's next request. So the mount forces a request, by not letting the
-        // kernel cache the attributes, which the caller needs to continue its path.
+        // The kernel's cache time for the name begins only when the calling thread runs again, and processes this
+        // reply. So the mount needs proof that the thread has run. `/proc` usually gives that proof, but may not if the
+        // process has several threads. The only sure proof is then the thread's next request.
+        //
+        // To force a request, the mount does not let the kernel cache the attributes, which the thread needs to
+        // continue its path. The kernel may not cache the attributes of an `Entry` without a `query`.
         let must_force_request = may_cache_name && self.has_several_threads();
         let cacheable_query = if must_force_request { None } else { Some(query) };
         Ok(Entry { query: cacheable_query, may_cache_name, ..entry })

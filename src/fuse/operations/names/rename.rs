@@ -4,8 +4,9 @@
 //! the check. So the command contains the inodes that the mount has seen, and the cluster refuses it as `Raced` if the
 //! names lead to other inodes by then.
 //!
-//! Because of that check, the first try can [safely](super) find the inodes in the *nearest* state: that of the
-//! connected node, which may be stale. After `Raced`, the rename begins again with linearizable lookups.
+//! The cluster thus catches an outdated lookup. So the first try can [safely](super) find the inodes in the *nearest*
+//! state: that of the connected node, which may be stale. After `Raced`, the rename begins again with linearizable
+//! lookups.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::RenameOptions;

@@ -1,11 +1,14 @@
 //! `stat`, `opendir` and `statfs`, which tools such as `df` call on a mount point.
 //!
 //! With the mount option `hard`, calls wait while the majority is lost, which is an [*outage*](super). So that those
-//! tools do not hang, these three calls then get the last known answers. But the kernel checks permissions by such an
-//! answer, and they may have changed since. So a caller that gets last known attributes is marked as
-//! [*unchecked*](super::unchecked), and the mount checks it again when the majority is back.
+//! tools do not hang, these three calls then get the last known answers. For `stat` and `opendir`, that applies only to
+//! the root of a mount.
 //!
-//! Each call has two parts: `current` asks the cluster, and `last_known` runs only during an outage.
+//! Each call has two parts: `current` asks the cluster, and `last_known` runs only during an outage. If `last_known`
+//! has no answer, it returns `KeepWaiting`, and the call goes on waiting for `current`.
+//!
+//! Last known attributes may have outdated permissions, by which the kernel then admits the caller. So the mount marks
+//! such a caller as [*unchecked*](super::unchecked), and checks it again when the majority is back.
 
 use super::substitute::{FOREVER, KeepWaiting};
 use super::xattrs::{REMEMBERED_XATTRS, question};
