@@ -29,9 +29,11 @@ impl ScopedClient<'_> {
         };
         // The delegations that must end before the query can be answered.
         let blockers = |state: &State| {
-            // If there are no delegations, skip the costly check. Only the test of a lock can be blocked even then: a
-            // mount that has been silent for too long keeps its locks only until somebody needs them. If such a lock is
-            // in the way, the test waits for the end of that mount's session, as it would for the end of a delegation.
+            // If there are no delegations, skip the costly check.
+            //
+            // `TestLock` is the exception, because it has a second kind of blocker. A mount that has been silent for
+            // too long keeps its locks until somebody needs them. A test that conflicts with such a lock waits for the
+            // end of that mount's session.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
