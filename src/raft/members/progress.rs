@@ -57,8 +57,7 @@ pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex)
 /// caller's condition `able`.
 ///
 /// The successor should be up to date, because changes wait until it has all entries. Of such voters, it should be one
-/// of the nearest, so that leadership stays at this site. But if this site has no majority, another site may have one,
-/// and comes first. A voter of unknown lag or distance is the last choice.
+/// of the nearest, so that leadership stays at this site. A voter of unknown lag or distance is the last choice.
 pub fn successor(
     metrics: &RaftMetrics<Types>,
     distances: &Distances,
@@ -74,14 +73,16 @@ pub fn successor(
     let smallest_lag = candidates.iter().map(lag_of).min()?;
     candidates.retain(|node| lag_of(node) <= smallest_lag.saturating_add(SMALL_LAG));
 
+    // A voter with a round trip above `NEAR_TIME` is at another site. If this site has no majority, another site may
+    // have one, so the candidates elsewhere come first.
     let is_elsewhere = |node: NodeId| distances.round_trip(node).is_some_and(|time| time > NEAR_TIME);
     let has_majority_here = voters.have_majority(|node| node == metrics.id || !is_elsewhere(node));
     if !has_majority_here && candidates.iter().any(|node| is_elsewhere(*node)) {
         candidates.retain(|node| is_elsewhere(*node));
     }
 
-    let shortest = candidates.iter().map(round_trip_to).min()?;
-    candidates.retain(|node| round_trip_to(node) <= shortest.saturating_add(NEAR_TIME));
+    let shortest_round_trip = candidates.iter().map(round_trip_to).min()?;
+    candidates.retain(|node| round_trip_to(node) <= shortest_round_trip.saturating_add(NEAR_TIME));
     candidates.into_iter().min_by_key(lag_of)
 }
 

@@ -1,9 +1,13 @@
 //! Whether a follower has space for the leader's entries.
 //!
-//! A follower with a full disk stores the entries in its *reserve*: space that the log has set aside for that case. It
-//! accepts entries with bodies until only the last segment of the reserve is left, and entries without bodies until
-//! [`VOTES_BYTES`] are left. Then it answers further entries with "full". It continues to vote, and catches up when it
-//! has space again, or has freed the data of the files that were deleted in the meantime.
+//! A follower with a full disk stores the entries in its *reserve*: empty segment files that the log has allocated for
+//! that case. How much of the reserve an entry may use depends on whether it has a *body*, such as a write's data:
+//!
+//! * Entries with bodies are accepted until only the last segment of the reserve is left.
+//! * Entries without bodies are accepted until [`VOTES_BYTES`] are left.
+//!
+//! Then the follower answers further entries with "full". It continues to vote, and catches up when it has space again,
+//! or has freed the data of the files that were deleted in the meantime.
 
 use super::{Disks, VOTES_BYTES};
 use keelfs_base::limits::FRAME_BODY_BYTES_MAX;
