@@ -3,11 +3,6 @@
 //! The node *admits* a command before it proposes it: it checks that each inode of the command lies within the
 //! directory, and replaces the client's root by the real number of the directory. For example, a `Rename` is refused if
 //! its source or its target is outside.
-//!
-//! Decision: a scoped client may build a restored tree (`Command::Restore`) only while no quota at or above the
-//! directory is used to more than twice its limit. A restore builds the new tree beside the old one, so both need
-//! space, and quotas usually do not refuse its commands. Without any limit, a scoped client could fill the disks with
-//! such commands. Twice the quota has room for both trees.
 
 use super::command_rules::{inodes_of, needs_the_whole_tree, releases_locks};
 use super::dependent::Dependent;
@@ -19,7 +14,8 @@ use keelfs_base::limits::OBJECTS_MAX;
 
 impl State {
     /// Translate the command of a client that may use only the directory at this path into the command that the cluster
-    /// executes. Fails if the command names something outside.
+    /// executes. Fails if the command names something outside. `has_used` tells whether the client has used an inode
+    /// before, which decides whether the client may still use a file that has lost its last name.
     ///
     /// The node runs this check like a query. So the result comes with its *dependencies*: the names and inodes whose
     /// change could alter the result.
@@ -47,6 +43,10 @@ impl Subtree<'_> {
         if needs_the_whole_tree(&command) {
             return Dependent::refused(Refusal::NotPermitted);
         }
+
+        // A restore builds the new tree beside the old one, and only its last step checks the quotas. So a scoped
+        // client could fill the disks with the earlier steps. The limit for those is twice each quota at or above the
+        // directory, which has room for both trees.
         // `grows` tells whether a command can add data, inodes or attributes.
         let builds_restored_tree = matches!(command, Command::Restore(_)) && command.grows();
         if builds_restored_tree && !self.state.is_within_twice_the_quotas(self.root) {
