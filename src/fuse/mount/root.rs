@@ -72,7 +72,8 @@ pub fn names(path: &[u8]) -> Vec<Name> {
             Err(_) if part == b".." => {
                 names.pop();
             }
-            // `.`, or the empty part that a slash at either end or a double slash leaves.
+            // `.`, or the empty part that a slash at either end or a double slash leaves. A name that is too long or
+            // contains a zero byte is skipped too.
             Err(_) => {}
         }
     }

@@ -4,9 +4,12 @@
 //! has the change, that is a *loss*, and the [program must get errors](super) from then on. A *program* is a whole
 //! login, service or container. It is identified by the *SIDs* of its processes, the ids that setsid(2) assigns.
 //!
-//! A program becomes a writer with its first queued change, and stays one until its last change is durable. The mount's
-//! *record* has the present writers, and each loss with the writers of that moment. Every update of the record is
-//! copied to a local file, the *marker*, so that the next mount at this path knows the writers if this one is killed.
+//! A program becomes a writer with its first queued change, and stays one until its last change is durable. The writers
+//! are kept in three places:
+//!
+//! * `queued` has each writer with the number of its last change. The changes are numbered in the order of the queue.
+//! * The *record* has the present writers, and each loss with the writers of that moment.
+//! * The *marker* is a local file with a copy of the record. The next mount reads it, in case this one was killed.
 
 use super::records::{Losses, QueuedWriter, QueuedWriters, WriterKey};
 use crate::callers::process::Ticks;
@@ -39,23 +42,23 @@ impl Programs for Losses {
         self.note_durable_except(0);
     }
 
-    /// All changes are durable except the `latest` ones. Programs without one of those changes are no longer writers.
-    fn note_durable_except(&self, latest: usize) {
+    /// All changes are durable except the last `pending_count`. Programs with none of those are no longer writers.
+    fn note_durable_except(&self, pending_count: usize) {
         let mut queued = self.queued.lock();
         let writers_before = queued.writers.len();
-        let last_durable = queued.changes.saturating_sub(latest);
+        let last_durable = queued.changes.saturating_sub(pending_count);
         queued.writers.retain(|_, writer| writer.last_change > last_durable);
         if queued.writers.len() < writers_before {
             self.store_writers(&queued);
         }
     }
 
-    /// The queue was given up, with changes of the inodes `changed`. `borrowed` are all inodes that were delegated to
-    /// this mount.
-    fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]) {
+    /// The queue was given up, with changes of the inodes `changed`. `delegated` are all inodes whose attributes came
+    /// from this mount's memory until now, and so may include lost changes.
+    fn note_lost(&self, changed: &[Ino], delegated: &[Ino]) {
         // The mount normally never gives the kernel older attributes than before. But without the lost changes, the
         // cluster's attributes of these inodes may be older, and the kernel must get them.
-        for ino in borrowed {
+        for ino in delegated {
             self.inodes.with(*ino, |inode| inode.allow_older_attributes());
         }
 
