@@ -78,15 +78,15 @@ impl Writer {
         }
         memory.segments.insert(sequence, segment.clone());
 
-        // The new segment holds only its State record, which is durable. So no sync is due (`synced`), and no later
-        // record needs to say that this one is durable (`proven`). `controls` counts the records that no peer could
-        // replace, of which the State record is the first. `zeros` tracks the zeros that are written ahead to speed up
-        // small syncs; there are none yet.
         self.segment = segment;
         self.end = end;
+        // The new segment holds only its State record, which is durable. So no sync is due, and no later record needs
+        // to prove that the State record is durable.
         self.synced = end;
         self.proven = end;
+        // The State record is the segment's first *control record*: a record that no other node could replace.
         self.controls = 1;
+        // Zeros that are written ahead speed up small syncs. This segment has none yet.
         self.zeros = Zeros::default();
         Ok(())
     }
