@@ -2,7 +2,7 @@
 //!
 //! Every few seconds, a *check* finds the state of each subject, and calls [`decide`], a pure function of the
 //! [`Facts`]. The result is an action, and the subject's *history*: what the next check, or the next mount, will
-//! remember of it.
+//! remember of it. The *live* mount is the one that makes the check. A *former* mount at its path may have died.
 //!
 //! For example, a container does not run, and its engine, Docker or Podman, shows an error about its volume. If the
 //! history says that the container ran on the former mount, it is started. Without a history, the error may be months
@@ -29,7 +29,7 @@ pub enum SubjectState {
     Young,
     /// The subject runs, but cannot work properly.
     Faulty(Fault),
-    /// Its supervisor is starting or stopping the subject.
+    /// Its *supervisor*, such as the engine or systemd, is starting or stopping the subject.
     Changing,
     /// The engine has tried to start a container, and may have failed for lack of the mount.
     NotStarted,
@@ -65,7 +65,8 @@ pub enum Fault {
 pub enum Policy {
     /// keelfs may start it: it is a container with a restart policy, or a unit that is not a job.
     Restart,
-    /// Nobody: it is a container without a restart policy, or a job.
+    /// Nobody: it is a container without a restart policy, or a *job*. A job is a unit that is not known to be meant to
+    /// keep running, so another start could repeat its work.
     Never,
     /// The container has a restart policy, but its owner has told keelfs to leave it alone.
     Exempt,
@@ -120,7 +121,7 @@ pub enum Action {
     /// Add no report. But if the last check has reported that the subject's supervisor is restarting it, repeat that
     /// report: a subject in a crash loop runs briefly between its restarts, so the problem may not be over.
     KeepReport,
-    /// Have `keelfs status` name the subject. The following actions do that too.
+    /// Have `keelfs status` name the subject. `Start`, `Stop` and `Kill` do that too.
     Report,
     Start,
     Stop,

@@ -87,13 +87,13 @@ impl Retries<'_> {
     }
 
     /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
-    /// parent, unless the last attempt has failed for the same reason.
+    /// parent, unless the previous attempt has failed for the same reason.
     pub(super) fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
         // After a boot without a clock battery, a good certificate can seem expired or not valid yet, until the clock
         // is set. So an error about a certificate's dates counts as temporary.
         //
         // There is one exception. A certificate that seems expired has usually really expired, and a user at a terminal
-        // must learn of that at once. The code assumes such a user if the parent waits until the last attempt, and the
+        // must learn of that at once. The code assumes such a user if the mount never goes to the background, and the
         // time limit is short.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);

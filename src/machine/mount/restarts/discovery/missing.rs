@@ -47,11 +47,10 @@ impl Discovery<'_> {
         inventory: &Inventory,
         are_units_known: bool,
     ) -> Option<SubjectState> {
-        // A container that vanished with the former mount is reported for `SUCCESSOR_TIME`. The histories have no
-        // times, so that time counts from `binds_back_at`: when the live mount stopped waiting for the bind mounts of
-        // /etc/fstab, and so became available to containers. `None`: the mount still waits.
+        // The histories do not say when a container vanished. So `SUCCESSOR_TIME` counts from `binds_back_at`, the time
+        // at which the live mount became ready for containers. `None`: the mount is not ready yet.
         let is_mount_recent =
-            self.binds_back_at.is_none_or(|back_at| since_boot().saturating_sub(back_at) < SUCCESSOR_TIME);
+            self.binds_back_at.is_none_or(|ready_at| since_boot().saturating_sub(ready_at) < SUCCESSOR_TIME);
         match key {
             SubjectKey::Unit(_) => (!are_units_known).then_some(SubjectState::Unknown),
             SubjectKey::Container(engine, _) if !inventory.engines.contains(engine) => Some(SubjectState::Unknown),
@@ -67,13 +66,12 @@ impl Discovery<'_> {
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
-            // The remaining keys are those of containers that their engine does not start again. A successor has
-            // another id, so the key is what the old and the new container have in common: the service of Swarm, or
-            // else the volumes.
+
+            // The remaining containers are not started again by their engine, but may get a successor with another id.
+            // So their key is what both have in common: the service of Swarm, or else the volumes.
             //
-            // Such a container may end at any time, and is reported only if it has vanished with the former mount. When
-            // the live mount inherits the histories, it changes `Runs` to `Awaited`. So `Runs` shows that the container
-            // has run on the live mount, and the container is forgotten.
+            // Such a container may end at any time. If it has run on the live mount, the death of the former mount is
+            // not the cause, so forget the container. `Runs` proves that, because no inherited history is `Runs`.
             _ if history == History::Runs => None,
             SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
             SubjectKey::SwarmService(service) => {
