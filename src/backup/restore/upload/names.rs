@@ -3,9 +3,11 @@
 //! Many commands are in flight at once. So a name is entered in memory first, and a task creates it in the cluster
 //! later. In memory, a file or a directory is known by its *position* in the upload's list of files or of directories.
 //!
-//! For example, for the file `a/b`, the directory `a` is created if it is missing, and `b` is entered into it. An
-//! earlier archive may have a file `a/b` too. The tasks on that file must then end first. The caller gets a
-//! [`NewName`], with which its task unlinks the earlier file.
+//! For example, for the file `a/b`, the directory `a` is created if it is missing, and `b` is entered into it. The
+//! caller gets a [`NewName`], with which its task waits until `a` exists in the cluster.
+//!
+//! An upload may read several archives, and an earlier one may have a file `a/b` too. The tasks on the earlier file
+//! must then end first, and the caller's task unlinks that file before it creates the new one.
 
 use super::attributes::SavedAttributes;
 use super::headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
