@@ -85,8 +85,10 @@ impl State {
         }
     }
 
-    /// Execute `KeepAlive`. The session is renewed already, as by any request. `closed` are the orphans that the client
-    /// does not have open.
+    /// Execute `KeepAlive`. The session is renewed already, as by any request.
+    ///
+    /// A session *holds* each orphan that its client may have open, and an orphan is deleted when no session holds it.
+    /// `closed` are the orphans that the client does not have open.
     pub(super) fn keep_alive(&mut self, entry: &Entry, closed: &[Ino]) -> Outcome {
         for ino in closed {
             self.release_hold(entry.session, *ino);
@@ -144,9 +146,11 @@ impl State {
         }
     }
 
-    /// The result of a request that arrives after the expiry of its session, `ended`, whose replies are kept. That is
-    /// the kept reply, or one of two refusals. `SessionEndedBefore` assures the client that the request has had no
-    /// lasting effect. `SessionEnded` leaves that open.
+    /// The result of a request whose session, `ended`, has expired but still has its replies. The result is one of:
+    ///
+    /// * The kept reply.
+    /// * `SessionEndedBefore`: the request has had no lasting effect.
+    /// * `SessionEnded`: it is unknown whether the request was executed.
     pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
         // For two kinds of requests, a missing reply does not prove that the request was not executed. Replies to
         // `Queued` (the changes of write-behind) are never kept, and replies below `first_outstanding` were deleted.

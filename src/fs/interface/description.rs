@@ -2,7 +2,7 @@
 //!
 //! Many parts of keelfs must know something about every command: caches need the inodes that it changes, a leader with
 //! full disks whether it takes space, and so on. [`Command::describe`] is one table with all these properties. For
-//! example, a `Write` exists in every format, needs the right to write, changes one inode, has a body, and takes space.
+//! example, a `Write` needs the right to write, changes one inode, carries file data, and takes space.
 //!
 //! No property has a default, so a new command compiles only when all its properties are decided. The properties for
 //! write-behind are in `queueing.rs`, and those for sending are in `delivery.rs`.
@@ -30,7 +30,8 @@ use Senders::{Nodes, Readers, Writers};
 
 /// The properties of one command.
 pub(crate) struct Description<'a> {
-    /// The oldest format of the state that has the command.
+    /// The oldest format that has the command. A *format* is a version of the state, and of the rules by which entries
+    /// are applied.
     pub format: u32,
     pub senders: Senders,
     /// The inodes and names that the command uses. They decide which cached answers the command outdates. If one of
