@@ -77,11 +77,13 @@ pub struct Pages {
 
 /// Whether the kernel may *cache* the attributes: use its copy without a request.
 ///
-/// The copy must certainly be current for that, although the kernel may discard any single reply. So the mount sends
-/// the attributes in a reply that nothing disturbs, and then waits for
-/// [`SETTLE_TIME`](crate::kernel_cache::times::SETTLE_TIME), until no older reply is in flight. If no attribute has
-/// changed during that wait, the attributes are *settled*. If only the timestamps have changed, they are *steady*.
-/// Either permits caching.
+/// The copy must certainly be current for that, although the kernel may discard any single reply. So the mount first
+/// needs an *undisturbed* reply: since its request arrived, no other thread had older attributes, a notification or the
+/// reply to a write in flight. The mount then waits for [`SETTLE_TIME`](crate::kernel_cache::times::SETTLE_TIME), until
+/// no older reply is in flight. Two outcomes of that wait permit caching:
+///
+/// * The attributes are *settled* if none of them has changed.
+/// * They are *steady* if no decisive one has changed. The timestamps may have changed.
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Caching {
@@ -103,7 +105,8 @@ pub struct Caching {
 }
 
 /// Whether the kernel certainly has the newest mode, owner, link count and size, whichever replies it discards. Unlike
-/// settled attributes, steady ones may have times that keep changing.
+/// settled attributes, steady ones may have times that keep changing. A change of a decisive attribute *lowers* the
+/// steadiness, to `Grown` or `Unsteady`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) enum Steadiness {
     /// The kernel has them all.

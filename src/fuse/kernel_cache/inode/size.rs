@@ -10,8 +10,9 @@
 //! `self.accepted` those that it probably has. The size in the copy is between `self.size.lower_bound` and
 //! `self.size.upper_bound`. The mount gets the newest size into the copy as follows:
 //!
-//! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. Outdated pages
-//!   are dropped first. Otherwise programs would read zeros from the cached page after byte 100.
+//! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. *Outdated*
+//!   pages, which are from an older version of the file, are dropped first. Otherwise programs would read zeros from
+//!   the cached page after byte 100.
 //! * If the file has shrunk, only a reply can lower the size. In a *refresh*, a thread of the mount, the
 //!   [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
 //! * The kernel never discards an *unconditional* reply, such as that to `chmod`, however late its thread processes it.
@@ -21,7 +22,8 @@
 //!
 //! The mount cannot see when a thread runs, so it assumes that a reply is in flight for a fixed time: usually the short
 //! [`PROCESS_TIME`], or else the long [`LATE_TIME`]. [`self.replies`](super::replies::Replies) records what may be in
-//! flight, by its kind.
+//! flight, by its kind. A reply to another thread *overlaps* the caller's request if that reply may have been in flight
+//! since the request arrived. The kernel may then discard the reply to the caller.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -47,14 +49,14 @@ impl KernelInode {
 
     /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
     ///
-    /// A notification reliably drops pages and raises the size, but it makes the kernel discard the reply. So if the
-    /// caller needs what only the reply can bring, such as a smaller size, no notification is sent, unless the kernel
-    /// may discard the reply anyway.
+    /// Normally they are sent if the file has grown or has outdated pages, because a notification reliably raises the
+    /// size and drops pages. But it also makes the kernel discard the reply. So the last line may choose the reply
+    /// alone, for a caller that needs what only a reply can bring.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
         let has_grown = is_open && self.may_seem_shorter();
-        // An older reply in flight must be discarded. Say that it has the size 100, and the file has 200 bytes.
-        // Otherwise the kernel would accept the 100, and then discard the reply with the 200.
+        // Say that the file has 200 bytes, and an older reply with the size 100 is in flight. The kernel would accept
+        // the 100, and then discard the reply with the 200. So a notification must make it discard the older reply.
         let must_discard_older = has_grown && self.replies.outdated.overlaps(caller);
         let drops_pages = self.has_outdated_pages();
         let update = Update {
@@ -98,8 +100,8 @@ impl KernelInode {
         self.size.lower_bound < self.newest_size()
     }
 
-    /// Whether the caller needs something that only a reply can bring, such as a smaller size, and would find no
-    /// outdated page after the reply alone. Pages do not matter to a seek.
+    /// Whether to send the reply without notifications. The caller must need something that only a reply can bring,
+    /// such as a smaller size. And the reply must leave no outdated page, except for a seek, which reads no pages.
     fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
         // When the kernel accepts a reply with a new size, it drops the pages by itself. Rely on that only if no reply
         // to another thread is in flight, which could make the kernel discard this one.
@@ -256,7 +258,8 @@ impl KernelInode {
         update
     }
 
-    /// The kernel will accept an unconditional reply, so notifications must precede it only if the file has grown.
+    /// The notifications that must precede an unconditional reply. The reply itself reliably sets the size, so they are
+    /// needed only if the file has grown.
     fn update_before_unconditional(&self, caller: Caller, is_open: bool) -> Option<Update> {
         // Choose them as for a seek, which also needs only the size.
         if self.may_seem_shorter()
