@@ -79,6 +79,7 @@ impl WriteBehindClient {
         let mut preparation = Preparation::default();
         let why_synchronous = loop {
             let next_step = |holder: &mut Holder| {
+                // If queued changes were lost since the check, the calling program may be fenced by now.
                 if fence_check.is_outdated(holder) {
                     return Poll::Ready(NextStep::RepeatFenceCheck);
                 }
