@@ -61,13 +61,14 @@ impl Leases {
         deadline: Instant,
         answer: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Option<LocalAnswer<T>> {
+        // A lease delays changes, so a node returns a lease that has cost too much since its last use.
         self.table.lock().cost.record_use();
         let permit = self.request_permit()?;
         loop {
             let state = self.published.state();
             let applied = state.applied().0;
             let wait_for = match permit {
-                // The deliberate bug skips this wait.
+                // A deliberate bug, which the tests must find, skips this wait.
                 ReadPermit::Lease { first } if applied < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) => first,
                 _ => {
                     let (value, dependencies) = answer(&state);
@@ -138,9 +139,11 @@ impl LeaseTable {
         match permit {
             ReadPermit::TrustedLeader => self.announced,
             // A follower must assume that every entry that it has heard is visible. `reported` counts too, because
-            // `heard` can fall below an earlier report, on which the leader still relies. For example, while no client
-            // has a lease, all received entries count as heard, and entry 45 is reported. Once a client has a lease, an
-            // entry counts only if this node knows what it touches, so `heard` may fall to 43.
+            // the leader still relies on an earlier report, and `heard` can fall below that report. For example:
+            //
+            // 1. No client has a lease, so all received entries count as heard. This node reports entry 45.
+            // 2. A client gets a lease. Now an entry counts only if this node knows what it touches. If the node knows
+            //    that only up to entry 43, `heard` falls to 43.
             ReadPermit::Lease { .. } => self.heard(Instant::now()).max(self.reported),
         }
     }

@@ -4,8 +4,9 @@
 //! The state is exported as a sequence of *items* of bounded size, and an [`Importer`] builds it from them again. So
 //! neither the file nor a transfer to another node needs the whole encoded state in memory.
 //!
-//! A snapshot does not contain the bodies of entries. It refers to them by log index, which is the same on all nodes. A
-//! node that installs the snapshot of another one fetches the bodies that it lacks.
+//! A snapshot does not contain the data of files. That data stays in the log, as the *bodies* of the entries that wrote
+//! it. The snapshot refers to a body by log index, which is the same on all nodes. In an *install*, a follower replaces
+//! its state by the leader's snapshot, and fetches the bodies that it lacks.
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::payload::{self, StoredMeta};
@@ -33,7 +34,7 @@ pub enum SnapshotData {
 /// A peer's snapshot that is ready to be installed.
 pub struct Received {
     pub state: State,
-    /// The indexes of the bodies that the install may lack although `state` refers to them ([`check_bodies`]).
+    /// The indexes of the bodies whose absence must not fail the install ([`check_bodies`]).
     pub may_lack: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
@@ -42,8 +43,9 @@ pub struct Received {
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check that this node has every body from the index `first` on to which the state refers, except for those in
-/// `may_lack`. An install ([`crate::repair::install`]) may lack two kinds of bodies:
+/// Check that this node has the bodies to which the state refers, from the index `first` on.
+///
+/// The bodies in `may_lack` need not be present for an install ([`crate::repair::install`]). They are of two kinds:
 ///
 /// * Dead bodies, whose files were deleted or overwritten after the snapshot was made. The node applies those changes
 ///   before it serves a linearizable read.
