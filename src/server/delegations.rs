@@ -13,9 +13,7 @@
 //! node has applied that return, it answers B.
 //!
 //! The same recall also ends a *courtesy*: the cluster lets a silent mount keep its session beyond its deadline, as
-//! long as nobody needs its locks. A request for such a lock recalls the courtesy, and waits for its end. The field
-//! `delegation` of [`Blocked`] then has the number of the mount's session. That number cannot be mistaken for the id of
-//! a delegation, because it is the log index of the entry that opened the session.
+//! long as nobody needs its locks. A request for such a lock recalls the courtesy, and waits for its end.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -41,9 +39,9 @@ const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
 /// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 
-/// The sequence number of all queued entries. It is the highest one, so that the holder gets no cache invalidations for
-/// its own entries. A mount drops from its cache what its own commands touch. So it asks its node (`NameSession`) to
-/// skip the commands of its session from some sequence number on, which always includes the highest number.
+/// The sequence number of all queued entries. A mount invalidates its cache for its own commands by itself. So it asks
+/// its node (`NameSession`) to send no invalidations for its commands from some sequence number on. With the highest
+/// number, the queued entries are always among those commands.
 const QUEUED_SEQUENCE: Sequence = Sequence(u64::MAX);
 
 /// Who has sent a `Flush` to this node.
@@ -54,9 +52,13 @@ pub(crate) enum FlushSender {
     ForwardingNode,
 }
 
-/// What a state says about a delegation.
+/// What a state says about a delegation or a courtesy.
+///
+/// For a courtesy, the field `delegation` of [`Blocked`] has the number of the mount's session. That number cannot be
+/// mistaken for the id of a delegation, because it is the log index of the entry that opened the session.
 #[derive(PartialEq, Eq)]
 enum RecallStatus {
+    /// No client waits for the end. A recall with the cause `Shutdown` or `Expiry` leaves this status unchanged.
     NotRecalled,
     Recalled,
     /// The delegation has ended, or the state is older than its first grant.
@@ -118,7 +120,7 @@ impl Delegations {
         self.wait_until_ended(blocked, deadline).await
     }
 
-    /// Whether this node's state has this delegation, and nobody has recalled it yet.
+    /// Whether this node's state has this delegation, and does not yet record that a client waits for its end.
     fn awaits_recall(&self, delegation: LogIndex) -> bool {
         RecallStatus::of(delegation, &self.replica.state()) == RecallStatus::NotRecalled
     }
