@@ -7,7 +7,7 @@
 //! 0 means an unknown thread: FUSE gives it for a caller outside the mount's pid namespace.
 //!
 //! Take care with a thread's file `stat`: [`read`] and [`parse`] block on it while the thread's process is in `execve`.
-//! The thread's other files do not block their reader.
+//! The file `syscall` can block in the same way. The file `status` does not.
 
 use procfs_core::FromRead;
 use std::path::PathBuf;
