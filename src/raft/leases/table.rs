@@ -4,10 +4,14 @@
 //! answers that it may outdate. No entry may be applied while a holder of a lease still gives answers that the entry
 //! touches.
 //!
-//! An entry therefore passes these stages on a node. It is *received* when the log is about to write it, and *examined*
-//! when the node knows what it touches. It is *heard* when the node's clients have dropped those answers from their
-//! caches. A follower then *reports* the entry to the leader, and the leader *announces* it, which lets all nodes apply
-//! it.
+//! An entry therefore passes these stages on a node:
+//!
+//! 1. *Received*: the log is about to write the entry.
+//! 2. *Examined*: the node knows which answers the entry touches.
+//! 3. *Heard*: the node's clients have dropped those answers from their caches.
+//! 4. *Reported*: the node, as a follower, has sent the leader a report that it has heard the entry. The report goes
+//!    with the response to an append, or else in a separate request.
+//! 5. *Announced*: the entry is committed, and all holders have heard it, so the leader lets all nodes apply it.
 
 use super::clients::Clients;
 use super::cost::Cost;
@@ -37,8 +41,8 @@ pub(super) struct LeaseTable {
     /// has answered. A report in the response to an append counts at once: if that response is lost, the next renewal
     /// of the lease makes up for the report.
     pub(super) delivered: u64,
-    /// When new entries must be reported in a separate request, unless the response to an append carries their report
-    /// earlier. `None`: at once.
+    /// Until then, the report of new entries waits for the response to an append, which can carry it. Afterwards it is
+    /// sent in a separate request. `None`: the report does not wait.
     pub(super) report_by: Option<Instant>,
     /// When a reader last wanted an answer from this node's state.
     pub(super) last_read: Option<Instant>,
@@ -76,8 +80,10 @@ impl LeaseTable {
         if self.clients.any_has_lease(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
             // Clients are told only of examined entries, so no later entry counts as heard.
             let examined = self.touches.examined();
+            // `None`: no client owes a confirmation.
             self.clients.heard(now).map_or(examined, |confirmed| confirmed.min(examined))
         } else {
+            // Without a lease, no client answers from its cache, so a received entry is heard at once.
             self.received()
         }
     }

@@ -5,17 +5,11 @@
 //! format on. [`FORMAT`] is the newest format that this release reads.
 //!
 //! The leader asks every member, learners included, for the newest format that it reads. When all have responded, the
-//! leader raises the state's format to the lowest of these, by a log entry. If a member runs one of the earliest
-//! releases, which refuse the question, the format stays as it is. Cost: a member that is down delays new features, and
-//! nothing else.
+//! leader raises the state's format to the lowest of these, by a log entry. So a member that is down delays new
+//! features, and nothing else. Only a new cluster does not wait for all members: see `format_read_by`.
 //!
-//! There is one exception. A new cluster serves clients as soon as a majority of its founding members runs. If the
-//! leader waited for the other founders, the first clients would lack the new features. So while the cluster has no
-//! files and no sessions, the leader assumes that a founder that has never started will run the leader's release.
-//! Cost: when that founder starts, it needs a release that reads the raised format.
-//!
-//! The owner can [hold](crate::base::hold) the format, so that the nodes can still return to the earlier release. The
-//! leader then raises nothing.
+//! The cluster's owner can [hold](crate::base::hold) the format, so that the nodes can still return to the earlier
+//! release. The leader then raises nothing.
 
 use super::Replica;
 use crate::base::hold::is_format_held;
@@ -68,8 +62,8 @@ impl Replica {
         }
     }
 
-    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond, or its
-    /// release refuses the question.
+    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond, or runs one
+    /// of the earliest releases, which refuse the question.
     async fn format_read_by(&self, node: NodeId, address: SocketAddr) -> Option<u32> {
         // The request contains this node's own `FORMAT`, but the response does not depend on it.
         let error = match self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
@@ -80,7 +74,10 @@ impl Replica {
         if matches!(net_error, Some(NetError::Refused { .. })) {
             return None;
         }
-        // The member does not respond, so its format is unknown, except for a founder as described at the top.
+        // The member does not respond, so its format is unknown. A new cluster is the exception: it serves clients as
+        // soon as a majority of its first members, the *founders*, runs. If the leader waited for the other founders,
+        // the first clients would lack the new features. So while the cluster is unused, a founder that has never
+        // started is assumed to run this release. When it starts, it needs a release that reads the raised format.
         let state = self.state();
         let is_unstarted_founder = state.is_unused() && state.node_start(node).is_none();
         is_unstarted_founder.then_some(FORMAT)
