@@ -7,15 +7,7 @@
 //!   earlier backup has them at other paths.
 //! * With each directory that is written, the list of all its names. A restore deletes the names that the list lacks.
 //!
-//! An unchanged file may have one name below a moved directory, `moved/a`, and another name elsewhere, `old/b`. After a
-//! restore, the two must still be one inode. What the increment contains depends on the name that the walk finds first:
-//!
-//! * `old/b`: it is not written, because an earlier archive has it. `moved/a` is written as a link to `old/b`.
-//! * `moved/a`: it is written with its data, so a restore creates a new inode. `old/b` is then written too, as a link
-//!   to `moved/a`, or else it would keep the inode from the earlier archive.
-//!
-//! To tell these cases apart, `first_names` has the first name that the walk has found for each file with hard links,
-//! and whether that name was written.
+//! Hard links can add further names: see `is_included`.
 //!
 //! [`Details::moved`]: crate::fs::Details::moved
 
@@ -33,9 +25,15 @@ pub(super) struct Listing {
 }
 
 impl Walk<'_, '_> {
-    /// Whether a file belongs to the backup even if no directory above it was moved: the file has changed, or this
-    /// archive already has the file under another name, below a moved directory. In the second case, a restore creates
-    /// a new inode for the file, so this name must be written too, as a link to that inode.
+    /// Whether a file belongs to the backup even if no directory above it was moved. It does if it has changed, or if
+    /// this archive already has the file under another name.
+    ///
+    /// The second rule keeps hard links together. Suppose that an unchanged file has the name `moved/a` below a moved
+    /// directory, and the name `old/b` elsewhere. `first_names` records which of them the walk has found first:
+    ///
+    /// * `old/b`: it is not written, because an earlier archive has it. `moved/a` is written as a link to `old/b`.
+    /// * `moved/a`: it is written with its data, so a restore creates a new inode. `old/b` must then be written too, as
+    ///   a link to `moved/a`. Otherwise it would keep the inode from the earlier archive.
     pub(super) fn is_included(&self, file: &Attributes) -> bool {
         self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
     }
