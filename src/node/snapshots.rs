@@ -26,7 +26,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     let work = async {
         loop {
             until_next(POLL_INTERVAL).await;
-            // Only the leader can tell the cluster time between entries, so `None` means that this node does not lead.
+            // Schedules use the cluster time, a clock that only the leader advances. `None`: this node does not lead.
             let Some(now) = replica.cluster_time() else {
                 full_since = None;
                 continue;
@@ -62,8 +62,9 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
 
 /// Make room on full disks, if scheduled snapshots keep deleted data.
 async fn delete_oldest(replica: &Replica) {
-    // The choice of snapshots depends on the size of the bodies that their deletion frees, which only the log knows.
-    // The choice may take long, and `compute` keeps it from delaying the node's other tasks.
+    // The choice of snapshots depends on how much space their deletion frees. File data is stored in the *bodies* of
+    // log entries, and only the log knows their lengths. The choice may take long, and `compute` keeps it from delaying
+    // the node's other tasks.
     let body_length = |index| replica.body_length(index);
     let deletion = compute(|| replica.state().deletion_for_full_disks_with(&body_length));
     if let Some(command) = deletion {

@@ -6,17 +6,7 @@
 //! [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second. Two things bring the next tick forward:
 //!
 //! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
-//! * A member has *caught up*: it has the whole log, and did not at the previous check.
-//!
-//! The second rule keeps the cluster time from falling behind after a change of the leader. A new leader asks the
-//! voters how much time has passed since the last entry, and adds that to the entry's time (`raft::members::downtime`).
-//! Without the rule:
-//!
-//! 1. The last entry is made at 0 s. Node 3 is down, and gets that entry only at 100 s.
-//! 2. At 110 s, the leader fails. Node 3 counts from the moment when it saw the entry, and reports 10 s.
-//! 3. If the new leader needs the report of node 3, the cluster time loses 100 s, and files expire that much later.
-//!
-//! With the rule, the leader proposes a tick at 100 s, which node 3 gets without delay.
+//! * A member has just *caught up* with the log. It needs a fresh entry, for the reason given in `tick_interval`.
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
@@ -83,8 +73,17 @@ impl IdleSessions {
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
         // Older formats of the state do not allow idling.
         let is_cluster_idle = state.allows_idling() && responsive_and_idle.count() == state.session_count();
-        let has_member_caught_up = self.caught_up_at == Some(state.cluster_time());
-        if !is_cluster_idle || has_member_caught_up {
+
+        // A member that has caught up got the last entry late, and so underestimates its age. That matters because a
+        // new leader asks the voters for this age, and adds it to the entry's time (`raft::members::downtime`):
+        //
+        // 1. The last entry is made at 0 s. Node 3 is down, and gets that entry only at 100 s.
+        // 2. At 110 s, the leader fails. Node 3 counts from the moment when it saw the entry, and reports 10 s.
+        // 3. If the new leader needs the report of node 3, the cluster time loses 100 s, and files expire late.
+        //
+        // A tick at 100 s prevents that, because node 3 gets the tick without delay.
+        let needs_fresh_entry = self.caught_up_at == Some(state.cluster_time());
+        if !is_cluster_idle || needs_fresh_entry {
             return TICK_INTERVAL;
         }
         let for_expiry = state.next_expiry().map(|deadline| between(time, deadline) / TICKS_PER_REMAINING_TIME);
