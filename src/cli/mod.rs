@@ -153,7 +153,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
 }
 
 /// Where this subcommand writes its log; `None`: to standard error. Only `mount --log-to` names another destination,
-/// syslog or a file. If that cannot be opened, the mount warns, and logs to standard error too.
+/// syslog or a file. If that cannot be opened, the mount warns, and logs to standard error instead.
 fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     let Subcommand::Mount(args) = subcommand else { return None };
     let destination = args.log_to.as_deref()?;

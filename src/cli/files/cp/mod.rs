@@ -41,9 +41,9 @@ struct CopyTask {
     to: Endpoint,
     /// The attributes of `from`.
     item: FileInfo,
-    /// Whether the user has named `to` itself as the target: in `cp -r :/a b`, that holds for `b`, but not for `b/a` or
-    /// `b/x`. Only then is a symbolic link at `to` followed. A link below the target may have been created by this
-    /// `cp`, and could lead a later file out of the target.
+    /// Whether `to` is the target argument itself, and not a path below it. Only then is a symbolic link at `to`
+    /// followed. A link below the target may have been created by this `cp`, and could lead a later file out of the
+    /// target.
     is_named: bool,
     /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
     /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
@@ -274,9 +274,8 @@ impl Copier<'_> {
                 if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
-                // This creates the copy of a subdirectory. The copy of a source argument exists already, because
-                // `first_task` has created it. For `a` in `cp -r :/a existing`, the call is therefore redundant, but
-                // harmless: `make_directory` accepts an existing directory.
+                // If `to` is the target argument, `first_task` has created it. Another `to` may exist too, such as
+                // `existing/a` in `cp -r :/a existing`, but `make_directory` accepts an existing directory.
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }

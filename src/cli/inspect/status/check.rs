@@ -5,8 +5,9 @@
 //! most when everything hangs.
 //!
 //! cron mails whatever a check prints. So `--check --news FILE` prints only if there is *news*: a problem has appeared
-//! or ended since the last printed verdict, and as many checks as `--after` says have seen that. A daily reminder of a
-//! lasting problem is news too. Between runs, FILE keeps the last printed problems and the counts of these checks.
+//! or ended since the last printed verdict. Several checks (`--after`) must see such a change before it is news. A
+//! daily reminder of a lasting problem is news too. Between runs, FILE keeps the last printed problems, and a count of
+//! the checks that have seen each change.
 
 use super::message::{self, ProblemText};
 use super::news::CheckHistory;
@@ -112,8 +113,8 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state for the exit code, which
-/// is that of the last printed verdict, possibly of an earlier run. So the exit code changes only with a message.
+/// Checks the cluster, prints the verdict, and returns its state for the exit code. With `--news` and no news, this
+/// prints nothing, and returns the state of the last printed verdict. So the exit code changes only with a message.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
@@ -132,8 +133,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
             return Err(why);
         }
     };
-    // Among equally severe new problems, the one that most checks have seen is printed first, because it has caused the
-    // news. `observe` counts this check, but clears all counts if there is news. So take the order first.
+    // The order of the problems depends on their counts, which `observe` clears if there is news. So take it first.
     let order = history.newest_first(&verdict.problems);
     let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
