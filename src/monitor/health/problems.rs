@@ -2,8 +2,11 @@
 //! problem, and its alert for Prometheus.
 //!
 //! The functions here take the report of each node, and the *roster*, which lists the members and says which of them
-//! vote. A problem is *critical* if files can be neither read nor changed. It is only a *notice* if it can wait, and
-//! every voter can still store changes. All other problems are *warnings*. With notices alone, the cluster is healthy.
+//! vote. A problem has one of three severities:
+//!
+//! * *Critical*: files can be neither read nor changed.
+//! * *Warning*: something should be done.
+//! * *Notice*: the problem can wait, and every voter can still store changes. The cluster still counts as healthy.
 
 use super::clocks::of_clocks;
 use super::formats::format;
@@ -83,13 +86,12 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// How many more nodes may fail. `None`: no leader responds, or `roster` is not the leader's.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
-    // `failure_tolerance` serves only to recognize the leader's roster, the only roster that says which nodes respond.
-    // Its value would be too high, because it counts a voter that responds but is full or behind. `Readiness` leaves
-    // such a voter out.
+    // Only the leader's roster says which nodes respond, so only that roster has a `failure_tolerance`.
     let is_leaders_roster = roster.failure_tolerance().is_some();
     if leader(reports).is_none() || !is_leaders_roster {
         return None;
     }
+    // The roster's own number may be too high: unlike `Readiness`, it counts voters that are full or behind.
     Some(Readiness::of(reports, roster).may_fail())
 }
 
