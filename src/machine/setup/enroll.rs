@@ -4,9 +4,9 @@
 //! * [`accept`]: each further machine brings an invitation.
 //! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
 //!
-//! Each function checks all that it can before it saves or changes anything, so that the user can repeat a failed
-//! `keelfs setup` with other flags. That is no longer possible once `machine.save()` has written the flags to the
-//! settings file, because a later setup cannot change saved flags.
+//! `machine.save()` writes the flags of `keelfs setup` to the settings file, and a later setup cannot change saved
+//! flags. So each function checks all that it can before it saves or changes anything. If a check fails, the user can
+//! repeat the setup with other flags.
 
 use super::client;
 use super::credentials::ChosenKeys;
@@ -110,8 +110,8 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
         // A node cannot serve with the certificate of a client.
         check_keys(Some(&credentials.keys))?;
         // An invitation for a *witness*, a node that keeps only recent file data, suits only a node of that kind. A
-        // witness that has not run yet lacks the mark in its data directory, so if the mark is missing, ask the
-        // cluster.
+        // running witness marks its data directory. Without the mark, this may still be a witness that has not run yet,
+        // so ask the cluster.
         if invitation.witness && !witness::is_marked(&own.path) {
             let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
             check_witness(&remote, own).await?;
