@@ -121,8 +121,8 @@ impl Replica {
                 let delay = self.parts.distances.beyond_majority(node, self.parts.own, &self.parts.voters());
                 messages::with_lease_delay(response, delay)
             }
-            // The leader asks a data node for the index of its newest Raft snapshot. If the leader wants a later index,
-            // the node may also begin a new Raft snapshot.
+            // The leader asks a data node, which unlike a witness keeps all data, for the index of its newest Raft
+            // snapshot. If the leader wants a later index, the node may also begin a new Raft snapshot.
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
             // The leader tells a witness the index up to which it may free all bodies.
             messages::HORIZON => {
@@ -139,10 +139,11 @@ impl Replica {
         let request = openraft::raft::VoteRequest {
             vote: request.vote.into(),
             last_log_id: request.last.map(log_id),
-            // A voter may break its promise to a leader only if that same leader transfers leadership. So openraft
-            // compares the leader in this field with the one that it follows. The candidate's request only says that
-            // there is some transfer. It may be a delayed request from an earlier transfer, which must not end the
-            // promise to the present leader. So the field names the last leader that has told this node of a transfer.
+            // A voter may break its promise to a leader only if that same leader transfers leadership. openraft checks
+            // that: this field must name the leader that it follows.
+            //
+            // The candidate's flag `transfer` is not enough. Its request may be a delayed one from the transfer of an
+            // earlier leader. So name the last leader that has itself told this node of a transfer.
             leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
         };
         let response = match kind {

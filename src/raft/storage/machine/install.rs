@@ -1,6 +1,7 @@
 //! The last step of installing a Raft snapshot: it replaces the state.
 //!
-//! A node that lacks purged entries has received the leader's Raft snapshot into a temporary file, and has fetched the
+//! The state has no file data. It refers to *bodies*: the data of log entries, which is stored in the log. So a node
+//! that lacks purged entries has received the leader's Raft snapshot into a temporary file, and has also fetched the
 //! bodies ([`crate::repair::install`]). Here the file becomes the newest Raft snapshot, and its state is published.
 //!
 //! The old state does not refer to the fetched bodies, so other tasks would free them as unused. To prevent that, the
@@ -73,8 +74,7 @@ impl Machine {
         self.save_applied_as_committed().await?;
 
         // openraft has removed the contradicting entries with their bodies, so check again that the log has the bodies
-        // of the new state. Exempt are those below `first`, which a witness does not keep, and those in `may_lack`:
-        // bodies that later entries have made dead, and bodies of applied entries, which an install never fetches.
+        // that this node needs. A witness needs none below `first`. `check_bodies` explains the exceptions `may_lack`.
         let log = self.parts.log.clone();
         let first = self.parts.retention.first_needed(&state);
         let placed = blocking(move || {
@@ -92,10 +92,9 @@ impl Machine {
 
     /// Before a peer's Raft snapshot is installed, record durably that all applied entries are committed.
     ///
-    /// Otherwise the install could lose bodies of applied entries, which the peer's state may need, and which the
-    /// install has not fetched. The purge for a peer's Raft snapshot may remove all entries after the log's recorded
-    /// commit index, with their bodies ([`keelfs_log::Log::purge`]). And that recorded index can lag behind the applied
-    /// one, also after a power failure.
+    /// The purge for a peer's Raft snapshot may remove all entries after the log's recorded commit index, with their
+    /// bodies ([`keelfs_log::Log::purge`]). That index can lag behind the applied one, also after a power failure. The
+    /// purge would then remove bodies of applied entries. The new state may need those, and no install fetches them.
     async fn save_applied_as_committed(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
