@@ -7,7 +7,7 @@
 //! fit files of other programs. So a file with such a name is only a *candidate*, until a program locks it as LMDB
 //! does.
 //!
-//! LMDB needs one more rule, or this could happen (`mdb_env_excl_lock`):
+//! A program that opens an LMDB database must not wait for another mount, or this could happen (`mdb_env_excl_lock`):
 //!
 //! 1. A program tries an exclusive lock on the first byte of the index. With that lock, it would build the index anew.
 //!    But another mount has the claim, so the program waits for a shared lock instead.
@@ -16,11 +16,6 @@
 //!
 //! So the mount remembers that the exclusive lock of step 1 has failed (a *conflict*), and then refuses the shared lock
 //! instead of letting the program wait.
-//!
-//! The mount also needs to recognize SQLite's index on kernels before Linux 6.6. Mounts open files for direct IO, and
-//! these kernels refuse a shared mapping of such a file. So there the mount opens the index with the page cache
-//! instead. The same would not be enough for LMDB, which also maps its data file. That file needs direct IO, or LMDB's
-//! `pwrite` calls on it would not be atomic.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
@@ -101,6 +96,10 @@ impl Indexes {
     }
 
     /// Whether this is an index of SQLite, and the kernel can map it only without direct IO.
+    ///
+    /// Mounts open files for direct IO, and kernels before Linux 6.6 refuse a shared mapping of such a file. So there
+    /// the mount opens SQLite's index with the page cache instead. The same would not be enough for LMDB, which also
+    /// maps its data file. That file needs direct IO, or LMDB's `pwrite` calls on it would not be atomic.
     pub fn needs_page_cache(&self, ino: Ino) -> bool {
         self.maps_only_cached_files.load(Relaxed) && self.contains(ino) && !self.has_name_of_lmdb(ino)
     }

@@ -2,7 +2,10 @@
 //!
 //! The cluster gives each entry a *cookie*, a number that orders the entries and does not change when other entries do.
 //! The offsets 1 and 2 stand for `.` and `..`, so the offset of any other entry is its cookie plus two. A listing can
-//! thus resume at any offset, even after a restart of a node. A page is named by the cookie after which it begins.
+//! thus resume at any offset, even after a restart of a node.
+//!
+//! A page is named by the cookie after which it begins. So a variable `page` of the type `u64` is such a cookie: page 0
+//! is the first page, and if its last entry has the cookie 256, then page 256 is the next one.
 //!
 //! The kernel takes a listing in many replies, most of which end within a page. So each open directory has a *cursor*,
 //! which remembers the page with which the last reply began. The next reply continues from the cached pages, instead of
@@ -116,7 +119,8 @@ impl Call {
         let mut last_page = first_page;
         let mut next = Some(first_page);
         while let Some(page) = next {
-            // The kernel asks once more after the last entry. That needs no query if no cookie is left before the end.
+            // The kernel does not know that it has the last entry, and asks once more. Save the query if the next entry
+            // could only be beyond the end of the listing.
             let lowest_next_cookie = || listed.max(page) + 1;
             let is_complete = listing_end.is_some_and(|end| lowest_next_cookie() >= end);
             if is_complete {
@@ -195,9 +199,9 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
 /// The page with which the next reply begins. The kernel has the entries up to the cookie `listed`, and the last reply
 /// began with `page`.
 ///
-/// Suppose that the pages 0 and 256 are cached, with 256 entries each, and that `listed` is 300. This skips page 0, and
-/// returns 256. Asking for a page 300 would make the node send the entries up to 512 again. A new page begins at
-/// `listed` only if the skipping ends there, or meets a page that is not cached.
+/// Prefers the cached page that contains the next entry. Suppose that the pages 0 and 256 are cached, with 256 entries
+/// each, and that `listed` is 300. This skips page 0, and returns 256. Asking for a page 300 would make the node send
+/// the entries up to 512 again. If the cached pages do not lead that far, a new page begins after `listed`.
 fn page_to_resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)

@@ -2,13 +2,14 @@
 //!
 //! The state machine drops the privileges with each change of the owner or the content. Only a write by root keeps the
 //! two bits. If this mount is the upper layer of an overlayfs, that rule is wrong in two cases. FUSE marks neither
-//! case, so the mount must recognize them itself (docs/kernel.md has the sources):
+//! case, so the mount must recognize them itself (docs/kernel.md has the sources).
 //!
-//! * A *copy-up*, with which overlayfs copies a file to its upper layer, must lose nothing. It creates a file without a
-//!   name, and sets the capabilities, the size, the mode and the owner, in this order. So the state machine would drop
-//!   what the earlier steps have set.
-//! * A user's write through an overlay must drop the bits, but it comes with the credentials of root, who has mounted
-//!   the overlay. So the mount reads the rights of the thread itself from `/proc`.
+//! **A user's write through an overlay** must drop the bits, but it comes with the credentials of root, who has mounted
+//! the overlay. So the mount reads the rights of the thread itself from `/proc`.
+//!
+//! **A copy-up**, with which overlayfs copies a file to its upper layer, must lose nothing. It creates a file without a
+//! name, and sets the capabilities, the size, the mode and the owner, in this order. The state machine would drop what
+//! the earlier steps have set, so the mount sets that again.
 //!
 //! The mount recognizes a copy-up by a missing request: the kernel reads a file's capabilities before a real `truncate`
 //! or `chown`, but not between the steps of a copy-up.
@@ -38,8 +39,8 @@ enum Restore {
 impl Call {
     /// Choose the credentials for a write, so that it keeps the setuid and setgid bits only if `keeps_setuid`.
     ///
-    /// The kernel decides that by the capability `CAP_FSETID`, but the state machine decides by the user id, and lets
-    /// root keep the bits. So a root without the capability writes as [`NOBODY`].
+    /// The kernel lets a thread keep the bits if the thread has `CAP_FSETID`. But the state machine sees only the user
+    /// id, and always lets root keep them. So if root must lose the bits, it writes as [`NOBODY`].
     pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
         if !keeps_setuid && self.credentials.uid == 0 {
             self.credentials.uid = NOBODY;
@@ -47,9 +48,9 @@ impl Call {
         self
     }
 
-    /// As [`Call::into_writer`], but for root this reads the thread's own capabilities from `/proc`. Use it where the
-    /// kernel sends no decision, or where the request may have come through an overlay: the kernel's decision is then
-    /// about the root who has mounted the overlay, and not about the thread.
+    /// As [`Call::into_writer`], but for root this reads from `/proc` whether the thread may keep the bits. Use it
+    /// where the kernel sends no decision. Also use it where the request may have come through an overlay, because the
+    /// kernel's decision is then about the root who has mounted the overlay.
     pub fn into_checked_writer(self) -> Call {
         let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid, self.credentials);
         self.into_writer(keeps_setuid)
@@ -75,8 +76,8 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
-        // During a truncation that extends the file, the kernel discards all other replies about the inode. While the
-        // guard `_resize` exists, the mount therefore brings the kernel a larger size by a notification.
+        // This guard has nothing to do with privileges. While a truncation extends the file, the kernel discards all
+        // other replies about the inode. While the guard exists, a `stat` sends the size in a notification instead.
         let may_extend = changes.size.is_some_and(|size| size > 0);
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
@@ -101,8 +102,10 @@ impl Call {
         Ok(changed)
     }
 
-    /// Whether a setter may be recorded for this inode. The setter's next `chown` keeps the privileges, including any
-    /// that another mount has set in between. So a setter is recorded only where that cannot happen, or is harmless.
+    /// Whether a setter may be recorded for this inode.
+    ///
+    /// The setter's next `chown` keeps all privileges, even those that another mount has set in between. So a setter
+    /// is recorded only where no other mount can set any, or where they are harmless.
     fn may_have_setter(&self, ino: Ino, kind: FileKind) -> bool {
         match kind {
             // No other mount can reach an inode without a name.

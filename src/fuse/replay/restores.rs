@@ -4,16 +4,17 @@
 //! A restore builds the new tree in a *hidden directory*, such as `d/.keelfs-restore-…`. Its parent `d` is the
 //! *target*. The restore then publishes the tree in one of two ways:
 //!
-//! * It renames one entry out of the hidden directory.
+//! * It *renames* the hidden directory to a visible name, or, in a merge, renames single entries out of it.
 //! * It *exchanges* all entries of the hidden directory with those of the target. The cluster reports that as a
 //!   `Rescan` event of the target. The hidden directory now has the old entries.
 //!
-//! Finally the restore removes the hidden directory, with all that is left in it. The events are translated as follows:
+//! If the hidden directory still exists, the restore finally removes it, with all that is left in it. The events are
+//! translated as follows:
 //!
 //! | step of the restore | translation |
 //! |---|---|
 //! | building the tree | no creations or writes: the tree moves before a watcher could add watches to all of it |
-//! | the rename of an entry | a creation of that entry |
+//! | a rename to a visible name | a creation of that name |
 //! | the exchange | the `Rescan` event, unchanged |
 //! | removing the old entries, after an exchange | their removal from the target |
 //! | removing the hidden directory, after an exchange | that removal, and a creation for each entry of the target |
@@ -92,7 +93,7 @@ impl Restores {
         if let EventKind::Rename { from } = &event.kind
             && let Some(source) = split_at_hidden(&from.path)
         {
-            // A restored entry is renamed out of the hidden directory.
+            // The hidden directory, or a restored entry in it, gets a visible name.
             // No exchange follows, so the restore need not be remembered.
             self.targets.remove(&source.target);
             event.kind = EventKind::Create;

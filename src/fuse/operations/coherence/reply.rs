@@ -1,20 +1,17 @@
 //! Prepares the kernel for an ordinary reply with attributes, as to a `stat` or a lookup.
 //!
-//! The kernel decides much by its own [*copy*](super) of an inode's attributes. A reply updates the copy only when the
+//! The kernel decides much by its own [*copy*](super) of an inode's attributes. Usually the copy is current, and the
+//! mount just replies. But after a change, the reply alone may not be enough. A reply updates the copy only when the
 //! calling thread runs again and *processes* the reply. And the kernel *discards* the reply if anything else has
-//! updated the copy since the request began. So the mount may first have to send *notifications*, messages without a
-//! request, which can drop cached pages and raise the size. The notifications for one reply are an *update*, and are
-//! sent under the inode's *update lock*. What the mount does depends on what has changed:
+//! updated the copy since the request began. The mount has two remedies:
 //!
-//! * **The content has changed.** A notification drops the cached pages. The size rises only after the
-//!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
-//! * **The file has grown.** If the file is open, a notification raises the size, which also makes the kernel discard
-//!   the replies with a smaller one. A closed file usually needs no notification, because `stat` returns the size in
-//!   the reply. The exception is while a truncation or an allocation of this mount extends the file: `stat` then shows
-//!   at most the size in the copy, so the notification is sent.
-//! * **The mode, owner or link count has changed**, or a file has shrunk and the caller neither seeks nor reads pages.
-//!   Only the reply can bring the new value. So that reply is *protected* from being discarded: notifications and the
-//!   replies to writes wait until it is processed.
+//! * Before the reply, it sends an *update*: one or more *notifications*, which are messages without a request. They
+//!   can drop the cached pages of a file whose content has changed, and raise the size of a file that has grown. But
+//!   they also make the kernel discard this reply, and the other ordinary ones that are still unprocessed.
+//! * Only a reply can bring a new mode, owner or link count, or a smaller size. So the mount *protects* such a reply
+//!   from being discarded: notifications and the replies to writes wait until it is processed.
+//!
+//! The inode's record, a [`KernelInode`], decides which remedy is needed. This file does the waiting and the sending.
 
 use super::update::POLL_PAUSE;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
@@ -60,8 +57,8 @@ impl Call {
             self.wait_for_protected(found.ino).await;
         }
 
-        // Decide again under the update lock, because other requests may have updated the kernel meanwhile. If the
-        // reply must wait for an unconditional reply to another thread, release the lock and try again.
+        // The update lock lets only one request at a time send an update. Decide again under that lock, because other
+        // requests may have updated the kernel meanwhile.
         let (guard, planned) = loop {
             let guard = update_lock.clone().lock_owned().await;
             let plan = inodes.note_attributes_then(&found, |inode| plan_reply(inode, caller, is_open, purpose));
@@ -90,7 +87,8 @@ fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: P
     if inode.would_lose_growth(caller) {
         return Plan::WaitForUnconditional;
     }
-    // After its reply, the caller may read cached pages.
+    // After its reply, the caller may read cached pages. An update that drops those pages must wait for such readers
+    // before it raises the size.
     if is_open {
         inode.pages.readers.note(caller.tid, Instant::now());
     }
@@ -99,9 +97,8 @@ fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: P
     if let Some(update) = update {
         inode.note_update(update, caller);
     }
-    // `note_reply` records the reply, and returns until when to delay it: a protected reply waits while notifications,
-    // or replies to the writes of other threads, are in flight. `note_reply` must know whether a notification precedes
-    // this reply, because the kernel then discards the reply.
+    // `note_reply` must know of an update, because the kernel then discards this reply too. The result is the delay of
+    // a protected reply, which waits until earlier notifications and the replies to other threads' writes are done.
     let delay_until = inode.note_reply(caller, update.is_some());
     // When another thread processes the reply to its unlink, the kernel subtracts one from the link count in the copy.
     // If this reply brought the lower count first, the link would be subtracted twice.

@@ -1,7 +1,9 @@
 //! One attempt to get a lock, from its command until its outcome is recorded.
 //!
-//! A close must release a file's locks, so the mount records each request and its outcome in its
-//! [*lock table*](crate::locks). A lock belongs to an *owner*: a process for `fcntl`, or an open file for `flock`.
+//! The mount sends a lock command, and the cluster grants or refuses the lock. If the lock is taken and the caller
+//! wants to wait, the cluster *queues* the request instead. A lock belongs to an *owner*: a process for `fcntl`, or an
+//! open file for `flock`. A close must release a file's locks, so the mount records each request and its outcome in its
+//! [*lock table*](crate::locks).
 //!
 //! A caller may be killed while its command is in flight or queued, and the cluster may still grant the lock. The
 //! request is then *abandoned*: the mount cancels it in the background, and releases the lock that it may have got.
@@ -119,8 +121,8 @@ impl Drop for Attempt {
 impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
     async fn cancel_and_unlock(&self, request: LockRequest, requester: Requester) {
-        // A cancel also ends the waits of the owner's other threads for this range. Those threads compare the count of
-        // cancels before and after their wait, so that they do not mistake its end for a grant.
+        // A cancel also ends the waits of the owner's other threads for this range, and such an end can look like a
+        // grant. So count the cancel: each thread compares the count before and after its wait.
         self.locks.count_cancel();
         let submit = async |command| {
             if request.is_claimed {
@@ -132,9 +134,8 @@ impl Mounted {
         let cancelled = submit(request.cancel()).await;
         let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
         if is_held {
-            // Do not unlock if the owner has other locks or requests on the inode, because the unlock could remove
-            // those too. `must_release` then ends the request in the table, and counts the lock as held until the owner
-            // closes the file.
+            // An unlock could also remove the owner's other locks on the inode. So if the owner has or requests any,
+            // the lock stays until the owner closes the file. `must_release` then records that, and ends the request.
             let must_release = self.locks.must_release(request.ino, requester, request.range);
             if !must_release {
                 return;

@@ -5,11 +5,12 @@
 //! expired. A name therefore gets a grant only if two conditions hold:
 //!
 //! * The mount will hear of each change of the name.
-//! * The mount can tell when the 40 ms are over. They begin only when the calling thread runs again and *processes* the
-//!   reply, which the kernel does not report. The mount takes it as proof of the processing if the caller has sent
-//!   another request, has gone to sleep, or has run in user mode.
+//! * The mount can tell when the 40 ms are over.
 //!
-//! A *late* reply is one that its caller has not processed yet.
+//! The second condition is the hard one. The 40 ms begin only when the *caller*, the thread that has made the lookup,
+//! runs again and *processes* the reply. Until then the reply is *late*. The kernel does not report the processing, so
+//! the mount waits for one of three *proofs*: the caller has sent another request, has gone to sleep, or has run in
+//! user mode.
 
 use crate::kernel_cache::names::{CachedName, CachedNames};
 use crate::operations::call::Call;
@@ -23,13 +24,13 @@ impl Call {
     /// the name has got the grant, so that the kernel may cache it.
     pub async fn try_grant_name(&self, at: Location, found: &Attributes) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
-        // The answer depends on whether this is the inode's first lookup, so get it before the lookup is recorded.
+        // This must precede `note_lookup`, because the answer depends on whether this is the inode's first lookup.
         let may_sleep = self.may_sleep_on_reply(found);
         let is_directory = found.kind == FileKind::Directory;
 
-        // A name is cached only if it is *stable*, which means two things. The inode has no other name: the mount would
-        // not know that a change through that name concerns this one. And the inode has not moved lately: a late reply
-        // for a directory's former name makes the kernel move the directory back to that name.
+        // Only a *stable* name is cached:
+        // * The inode has no other name. The mount would not know that a change through that name concerns this one.
+        // * The inode has not moved lately. A late reply for a directory's former name moves the directory back there.
         let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
         if !has_stable_name {
             if is_directory {
@@ -83,10 +84,11 @@ impl Call {
 
     /// Whether the caller's process may have several threads.
     ///
-    /// For such a caller, the mount can prove the processing of a reply only if the lookup has found a directory. Time
-    /// in user mode proves nothing, because the kernel shows only the sum for all threads. And the caller may never
-    /// sleep. That leaves its next request, which the mount can force only for a directory: it lets the kernel cache
-    /// the name but not the attributes, which the caller needs to continue its path.
+    /// Two of the three proofs may never come for such a caller. Its time in user mode is unknown, because the kernel
+    /// shows only the sum for all threads. And the caller may never sleep. That leaves its next request.
+    ///
+    /// The mount can force that request only if the lookup has found a directory. The mount then lets the kernel cache
+    /// the name but not the attributes, so the caller must ask for them to continue its path.
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
