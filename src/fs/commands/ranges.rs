@@ -1,7 +1,7 @@
 //! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data.
 //!
-//! A copy gives the target extents that refer to the same bodies as those of the source. `fallocate` removes extents,
-//! or gives them other offsets.
+//! A file is a list of *extents*, each a part of a *body*, the data of a log entry. A copy gives the target extents
+//! that refer to the same bodies as those of the source. `fallocate` removes extents, or gives them other offsets.
 //!
 //! `fallocate` reserves no space here: every later write needs new space in the log anyway. So the modes that should
 //! reserve space (`Extend` and `KeepSize`) change at most the size, and the range stays a hole. They still fail if a
@@ -134,15 +134,14 @@ impl State {
             self.check_quotas_for_range(to.ino, to.offset..end, data_bytes)?;
         }
 
-        // A copy of a whole file must get the fingerprint of its source, by which restores recognize it as unchanged.
-        // The fingerprint is the hash of the extents plus a *correction*, which cancels the effect of defragmentation
-        // on that hash. So the correction is copied too. A copy may take several commands, and the first of them does
-        // this: it finds a target without data.
+        // Restores recognize an unchanged copy by its *fingerprint*, a hash of its extents. A defragmented file has a
+        // *correction*, a number that keeps this hash as it was (see `rewrite.rs`). So its copy needs that number too.
+        // A copy may take several commands. Only the first, which finds a target without data, sets the correction.
         if self.file(to.ino)?.allocated() == 0 {
             self.corrections.set(to.ino, correction);
         }
-        // Count the copied extents for the estimate of the snapshots' memory. The snapshots share the index of bodies
-        // with the live tree, and each copied extent changes that index, so that less of it is shared.
+        // Count the copied extents for the estimate of the snapshots' memory. Each of them changes the map of the
+        // bodies in use, so the live tree shares less of that map with the snapshots.
         self.snapshots.count_shared_extents(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);

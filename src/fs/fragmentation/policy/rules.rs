@@ -8,9 +8,12 @@
 //! separately. For example, a window has one body of 900 KiB, and 100 small appends after it. Only the appends are
 //! worth a rewrite.
 //!
-//! The caller groups the extents of a window by their bodies, and lists the groups that should rather stay first. So a
-//! rewrite takes a *tail* of the list: the groups from some position to the end. A tail is worth a rewrite if it frees
-//! enough space (the first rule), or joins enough extents (the second rule). See [`policy`](super) for the whole.
+//! The caller groups the extents of a window by their bodies, and sorts the groups: first those whose rewrite would
+//! cost disk space, and then the others from the largest to the smallest. A rewrite takes a *tail* of that list: the
+//! groups from some position to the end. In the example, the tail begins after the 900 KiB.
+//!
+//! A tail is worth a rewrite if it frees enough space (the first rule), or joins enough extents (the second rule). See
+//! [`policy`](super) for the whole.
 
 use crate::LogIndex;
 
@@ -27,7 +30,7 @@ const JOINS_MIN: i64 = 16;
 pub(super) struct Tally {
     /// The bytes of the extents, which a rewrite would write.
     pub(super) bytes: i64,
-    /// The most of these bytes that are in a single body.
+    /// The largest part of `bytes` that is in a single body.
     pub(super) largest: i64,
     pub(super) extents: i64,
     /// How many extents fewer there would be after a rewrite.
