@@ -1,11 +1,13 @@
-//! Cleans up after a restore. The tree was built in a hidden directory, and one command was to *publish* it: to make it
-//! visible at the *target*, the path that is restored.
+//! Cleans up after a restore. A restore builds the tree in a hidden directory, and then *publishes* it: one command
+//! makes the tree visible at the *target*, the path that is restored. What is left to do depends on the result:
 //!
-//! * After a success, failures only cause warnings. If the target did not exist, the hidden directory has become the
-//!   target by a *rename*. Otherwise the hidden directory is inside the target, and the two have *exchanged* entries.
-//!   The hidden directory then has the entries that were replaced, and is deleted.
-//! * After a failure, the hidden directory has the unfinished tree, and is deleted. The error says whether the target
-//!   has changed, and how to delete what is left.
+//! * The target did not exist, and the hidden directory has become the target by a *rename*. Nothing is deleted.
+//! * The target existed. The hidden directory is inside it, and the two have *exchanged* some or all entries. The
+//!   hidden directory now has the entries that were replaced, and is deleted.
+//! * The restore has failed. The hidden directory has the unfinished tree, and is deleted. The error says whether the
+//!   target has changed, and how to delete what is left.
+//!
+//! Once the tree is published, the restore has succeeded, so a failure of the cleanup causes at most a warning.
 
 use super::hidden::Staging;
 use super::plan::{Placement, TargetQuota};
@@ -20,8 +22,8 @@ use std::time::Duration;
 const SILENT_TIME: Duration = Duration::from_secs(1);
 
 impl Staging {
-    /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
-    /// target the time and the expiry of the saved directory, which are in `top`.
+    /// After the tree is published: delete what it has replaced, unless `interrupted` comes first. Then give the target
+    /// the time and the expiry in `top`, which describes the *saved* directory, the top of the tree that is restored.
     pub(super) async fn finish_target(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Placement::Exchange { old, quota: target_quota } = &self.plan.placement else {
             // After a rename, the hidden directory is the target, and lacks only its expiry.
@@ -61,7 +63,7 @@ impl Staging {
         }
         let is_replaced = match target_quota {
             TargetQuota::Kept => false,
-            // The entry that made the tree visible has set the quota.
+            // The command that published the tree has also set the quota.
             TargetQuota::Replaced if self.steps.has_restore_steps => true,
             // Some nodes run an earlier release, so an ordinary command has published the tree, and has set no quota.
             TargetQuota::Replaced => {
@@ -170,10 +172,10 @@ impl Staging {
         let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
 
-        // The version of a directory is the index of the last log entry that changed its names. The entry that created
-        // the hidden directory gave its index to both directories.
+        // Creating and removing the hidden directory has changed the parent's modification time. Put the old time back,
+        // unless others have changed the parent too. A directory's version is the log index of the last change of its
+        // names, and the creation gave both directories the same version.
         let is_parent_otherwise_unchanged = parent_now.version == self.hidden.attributes.version;
-        // Creating and removing the hidden directory has changed the parent's modification time.
         if is_parent_otherwise_unchanged {
             self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
         }
