@@ -10,10 +10,8 @@
 //! For example, a follower has reported 100 MiB at entry 40. The leader's log has 30 MiB after that entry, and 10 MiB
 //! are in flight. The leader then expects 60 MiB.
 //!
-//! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB
-//! at most).
-//!
-//! A *witness* is a voter that keeps the contents of files only until enough other nodes, the *data nodes*, have them.
+//! Cost: a command in flight that is already in the log counts twice. So the estimate can be too low by the size of the
+//! commands in flight (64 MiB at most), and a nearly full cluster may refuse a command that would fit.
 
 use super::{Disks, FULL_BYTES, SILENT_AFTER};
 use crate::members::catching_up::BEHIND_BYTES;
@@ -29,6 +27,8 @@ impl Disks {
         self.known.lock().peers.insert(node, (Instant::now(), report));
     }
 
+    /// Record which nodes are *witnesses*: voters that keep the contents of files only until enough other nodes, the
+    /// *data nodes*, have them.
     pub fn set_witnesses(&self, witnesses: BTreeSet<NodeId>) {
         self.known.lock().witnesses = witnesses;
     }
