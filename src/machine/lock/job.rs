@@ -4,17 +4,18 @@
 //! processes. From then on, the holder only sends signals to the guard, waits, and moves the *deadline*: the time until
 //! which the lock is certain to be held. The code of this file runs in the holder.
 //!
+//! Two timers of the kernel expire at the deadline:
+//!
+//! * The *kill timer* kills the holder. But it has no effect on a holder that is the first process of a pid namespace.
+//! * The *shared timer* covers that case. The guard reads this timer, and kills the command when no time is left.
+//!
 //! The command is killed whichever process fails:
 //!
 //! | if | then |
 //! |---|---|
 //! | the holder dies | the kernel signals the guard, which kills the command |
-//! | the holder is stopped, or the machine sleeps | at the deadline, a timer of the kernel kills the holder, and the guard kills the command |
+//! | the holder is stopped, or the machine sleeps | the kill timer kills the holder, and the guard kills the command |
 //! | the guard dies | the command's processes become children of the holder, which kills them |
-//!
-//! The deadline is set in two timers of the kernel. The *kill timer* kills the holder, as in the table. The guard reads
-//! the *shared timer*, and kills the command when that timer has no time left. The shared timer is needed because the
-//! kill timer has no effect on a holder that is the first process of a pid namespace.
 
 use super::deadline::Deadline;
 use super::guard::{KILL_ALL, PASSED, STOPS, checked, mask_signals};
@@ -81,9 +82,9 @@ impl Job {
         // SAFETY: the closure only makes system calls.
         unsafe { command.pre_exec(prepare) };
 
-        // A terminal stops a whole process group by the signals `STOPS`, as when a command in the background reads from
-        // the terminal. On a terminal, the command is in the holder's group. But the holder must never stop, because it
-        // has to renew the lock. So the holder handles these signals from before the command starts.
+        // The holder must never stop, because it has to renew the lock. But on a terminal, the command is in the
+        // holder's process group, and the signals `STOPS` go to the whole group. For example, the terminal sends one
+        // when a command in the background reads from it. So install these handlers before the command starts.
         for signal in STOPS {
             pass_from_now_on(signal)?;
         }

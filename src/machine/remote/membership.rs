@@ -3,8 +3,6 @@
 //! A *roster* is the membership as one node knows it. Any node can send its roster, but only the leader's says which
 //! members respond. So a subcommand first asks any node, learns from that roster who leads, and then asks the leader.
 //! If no leader responds, the first roster is used, so that the members can be listed even during an outage.
-//!
-//! A first request is preceded by [`Remote::check_access`], which fails if no node runs, or if this client is refused.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::machine::error::ExitResult;
@@ -24,10 +22,12 @@ impl Remote {
         self.only(address).ok()
     }
 
-    /// The membership according to the leader; without one, according to the first node that responds.
+    /// The membership according to the leader; without one, according to the first node that responds. Fails if
+    /// no node runs, or if the nodes refuse this client.
     pub async fn roster(&self) -> ExitResult<Roster> {
         self.check_access().await?;
         let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
+        // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader {
             return Ok(roster);
@@ -52,10 +52,9 @@ impl Remote {
         }
     }
 
-    /// The members that are witnesses. If this roster is the leader's, the leader is asked. Otherwise, or if the leader
-    /// does not respond, the answer is that of the first node that does.
+    /// The members that are witnesses, according to the leader; without one, according to the first node that responds.
+    /// The leader is tried only if `roster` has come from it.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
-        // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader
             && let Some(leader) = self.leader_in(roster).await
