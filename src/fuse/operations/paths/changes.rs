@@ -1,11 +1,13 @@
 //! Updates the mount's record of the kernel's cached names when this mount changes names.
 //!
-//! The reply to a lookup may let the kernel cache the name for 40 ms. That time begins only when the thread that has
-//! asked runs again, and *processes* the reply. The mount cannot make the kernel drop a name early. So it records each
-//! such permission as a [*grant*](super), to know which names the kernel may be using.
+//! The reply to a lookup may let the kernel cache the name for 40 ms. The mount cannot make the kernel drop a name
+//! early. So it records each such permission as a [*grant*](super), to know which names the kernel may be using.
 //!
 //! The kernel applies most changes of this mount to its cached names itself. For example, after `mv a b` it caches `b`
 //! for the time that `a` had left. So the grant of `a` must end, and `b` needs one.
+//!
+//! A reply takes effect in the kernel only when the thread that has asked runs again, and *processes* the reply. That
+//! is when the 40 ms of a lookup begin, and when the kernel applies a change to its cached names.
 
 use super::checks::lookup_query;
 use crate::kernel_cache::names::{CachedNames, GrantId};
@@ -22,8 +24,9 @@ pub enum ChangedName<'a> {
 }
 
 impl Call {
-    /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. The request must
-    /// not fail afterwards, because the kernel would then keep names whose grants have ended.
+    /// Update the grants of the names that this request has changed. Call this before the reply.
+    ///
+    /// The request must not fail afterwards, because the kernel would then keep names whose grants have ended.
     pub async fn update_name_grants(&self, changed: &[ChangedName<'_>]) {
         let Some(names) = self.mounted.kernel.names() else { return };
         let mut grants = Vec::new();
@@ -50,9 +53,9 @@ impl Call {
             }
         }
 
-        // If another mount has moved a name's parent, the kernel may know that parent under several FUSE node ids, and
-        // cache the name under each. The kernel applies this change under only one id, and keeps the other copies. So
-        // end only the grants whose parent has one id. The others stay until they expire.
+        // The kernel normally knows a directory under one *node id*, its number in FUSE requests. A directory that
+        // another mount has moved can have several, and the kernel may cache a name under each. This change updates
+        // only one of those copies. So the grants in such a directory must stay until they expire.
         ids.retain(|id| self.has_one_node_id(id.parent));
         names.end_with_reply(ids, self.caller());
     }
