@@ -57,7 +57,6 @@ pub async fn gather_members(
         reports.push(NodeReport { host, witness, ..report });
     }
 
-    // Tell each witness's report for which data nodes the witness keeps data.
     let away = data_nodes_away(&reports, roster, metrics_of(leader(&reports), &metrics));
     for witness in reports.iter_mut().filter_map(|report| report.witness.as_mut()) {
         witness.kept_for.clone_from(&away);
@@ -67,9 +66,12 @@ pub async fn gather_members(
 
 /// The voting data nodes for which witnesses must keep data.
 ///
-/// A witness frees data only once the data nodes that store it are a majority of the voters. A data node is *away* if
-/// it stores no new data now. If the other data nodes are still a majority, witnesses keep nothing for the nodes that
-/// are away, and the result is empty.
+/// A *witness* is a voter that keeps the contents of files only until the other nodes, the *data nodes*, have them. It
+/// frees data once the data nodes that store it are a majority of the voters.
+///
+/// A data node is *away* if it stores no new data now. For example, with two data nodes and a witness, the witness must
+/// keep data while either data node is away. With four data nodes and a witness, three are still a majority. So one
+/// data node can be away, and the result is empty.
 fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
     let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
     let data_nodes = voters().filter(|report| report.witness.is_none());
@@ -133,8 +135,9 @@ async fn ask_node(
     let has_complete_status = report.pid.is_some();
     report.lacks_metrics = has_complete_status && metrics.is_none();
 
-    // The metrics only count the lost changes, and the programs that were fenced, stranded or restarted. The details
-    // need queries. A query would show up in the node's rate of reads, so it is made only if a count is not zero.
+    // The metrics only count the losses of changes, and the *incidents*: programs that have lost a lock or changes, or
+    // have used a mount that died. The details need queries. A query would show up in the node's rate of reads, so it
+    // is made only if a count is not zero.
     let text = metrics.as_deref().unwrap_or_default();
     let has_some = |series| value(text, series) > Some(0.0);
     if [names::FENCED_PROGRAMS, names::STRANDED_PROGRAMS, names::RESTARTED_PROGRAMS].into_iter().any(has_some) {
