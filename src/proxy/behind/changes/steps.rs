@@ -56,18 +56,20 @@ pub(super) struct Preparation {
 }
 
 impl Preparation {
-    /// Forget each lookup whose grant has come: the grant of the inode that it found, or of the directory if it found
-    /// none. If the shadow still does not know the name, the name is then looked up again.
+    /// Forget each lookup whose grant has come. `is_borrowed` tells whether the shadow has an inode.
     ///
     /// A lookup only says what a grant should ask for, and another client can outdate it:
     ///
     /// 1. The lookup of `b` finds inode 7.
     /// 2. The other client gives the name `b` to inode 8.
     /// 3. The grant brings inode 7, which no longer has that name. So the shadow still does not know `b`.
+    ///
+    /// Once the old lookup is forgotten, `b` is looked up again.
     pub(super) fn forget_granted(&mut self, is_borrowed: impl Fn(Ino) -> bool) {
         self.found.retain(|(at, ino)| {
             let is_granted = match ino {
                 Some(ino) => is_borrowed(*ino),
+                // For a name that does not exist, the shadow needs only the directory.
                 None => is_borrowed(at.parent),
             };
             !is_granted

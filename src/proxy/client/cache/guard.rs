@@ -1,6 +1,7 @@
 //! Lets a *front end*, such as a mount, pass an answer on to the kernel, which caches the answer too.
 //!
-//! When an inode changes, an *invalidation* outdates the answers about it, here and in the kernel. That can race:
+//! The client caches answers while it has a *lease*, a node's permission that lasts for a short time. When an inode
+//! changes, an *invalidation* outdates the answers about it, here and in the kernel. That can race:
 //!
 //! 1. The mount gets the attributes of inode 5 from the cache.
 //! 2. An invalidation of inode 5 arrives. The kernel has nothing to drop yet.
@@ -31,7 +32,7 @@ pub struct CacheGuard<'a> {
     pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
-/// How long the kernel may cache an answer: for `time`, unless one of the `dependencies` is touched before.
+/// How long the kernel may cache an answer: for `time`, unless one of the `dependencies` is invalidated before.
 pub struct Validity {
     pub time: Duration,
     pub dependencies: Arc<[Object]>,
