@@ -1,9 +1,10 @@
 //! When entries were committed, as this node has seen it on its own monotonic clock.
 //!
-//! The leader needs two facts. The time since the last entry says when the next *tick* is due, an entry that only
-//! advances the *cluster time*, in which all deadlines are given. And a session may be ended only if its client could
-//! have renewed it, so the leader must know for how long renewals have been possible. Two events can make the deadlines
-//! of all sessions pass while no client can renew:
+//! A client keeps its session by renewing it before a deadline. Deadlines are in *cluster time*, which the leader
+//! stamps on each command. A client can renew only while the cluster commits entries. So a passed deadline is not
+//! enough to end a session: the commits must also have been *steady* for long enough, by default [`ALL_RENEWED_TIME`].
+//!
+//! Two events interrupt the steady commits. Both can make the deadlines of all sessions pass:
 //!
 //! * A *break* is a time of at least [`COMMIT_BREAK_TIME`] without a commit. For example, the network is cut for a
 //!   minute, and afterwards the same node leads again. Its cluster time has continued during that minute. This node
@@ -12,8 +13,7 @@
 //!   afterwards adds that hour to the cluster time (`raft::members::downtime`). This node may have just started, so it
 //!   recognizes a downtime by the jump of the cluster time.
 //!
-//! The commits count as *steady* from the end of the last break. After a downtime, they count as steady only when
-//! [`GRACE`] has passed. A leader ends an ordinary session once the commits have been steady for [`ALL_RENEWED_TIME`].
+//! After a break, the commits count as steady again at once. After a downtime, they do so when [`GRACE`] has passed.
 
 use crate::fs::ClusterTime;
 use crate::limits::SESSION_TTL_NS;
@@ -83,6 +83,8 @@ impl Commits {
         }
     }
 
+    /// The time since the last commit. The leader also uses it to decide when the next *tick* is due, an entry that
+    /// only advances the cluster time.
     pub fn time_since_last(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_seen_at)
     }
