@@ -10,6 +10,13 @@
 //! deterministic.
 
 /// A deliberate bug. The comment of each variant describes the wrong behaviour that the bug causes.
+///
+/// The comments use these terms:
+///
+/// * A *lease* is the right to answer reads from a cache for a short time.
+/// * A change *touches* the cached answers that it may outdate.
+/// * A *body* is the bulk data of a log entry, such as the bytes of a write.
+/// * A *witness* is a voter that frees bodies once the other nodes, the *data nodes*, have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A retried request is executed again.
