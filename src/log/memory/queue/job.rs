@@ -1,9 +1,11 @@
 //! What the writer is asked to do: the jobs in its queue, and the callbacks by which it reports their results.
 //!
-//! Callers change the log in memory, and queue a [`Job`] for each change: of the entries, of a body, or of the node's
-//! Raft vote. The *writer* turns the jobs into records on disk. With each [`Batch`] of jobs, it also records the
-//! *committed point*, the last entry that is known to be committed. When no job is queued, it can write a *mark*
-//! instead: a small record that holds only the committed point, and how far the last sync went.
+//! Callers change the log in memory, and queue a [`Job`] for each change. The *writer* turns the jobs into records on
+//! disk. A job concerns entries, the node's Raft vote, or a *body*: the bulk data of an entry, such as a write's bytes.
+//!
+//! With each [`Batch`] of jobs, the writer also records the *committed point*, the last entry that is known to be
+//! committed. When no job is queued, it can write a *mark* instead: a small record that holds only the committed point,
+//! and how far the last sync went.
 //!
 //! An entry or a body may be replaced while its job is queued, for example entry 42 by a new leader's entry 42. So such
 //! a job has a `serial`, a number that is never used again. By the serial, the writer sees whether what it has written
