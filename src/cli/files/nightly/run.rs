@@ -138,10 +138,10 @@ impl LockedRun<'_> {
         Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 
-    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`, and not the archive that
-    /// this machine made last. `--if-due` only keeps several machines from making the same night's backup. A machine
-    /// that is started again after its own backup makes another one.
+    /// Whether `newest` is a recent backup of `path` in `cluster`, and so makes this run needless.
     fn can_skip_after(&self, newest: &Archive, last_run: &LastRun, cluster: Uuid, path: &str) -> bool {
+        // This machine's own last archive does not count: `--if-due` only keeps several machines from making the same
+        // night's backup.
         let is_own = last_run.archive.as_ref() == Some(&newest.path);
         if is_own || !self.plan.is_recent(newest, SystemTime::now()) {
             return false;
@@ -172,14 +172,11 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // The backup has failed, perhaps because the directory is full. The rest of this function deals with one cause
-        // of that, an extra chain. It can fill even a directory of the advised size, with space for `keep` chains and
-        // one more full backup:
+        // The backup has failed, perhaps because an extra chain fills the directory. The advised size has space for
+        // only `keep` chains and one more full backup. But an extra chain is kept if one of the newest chains is
+        // damaged, or if they cover too few days, as after `--full` has cut a chain *short*.
         //
-        // 1. A chain ends early and is *short*, as after `--full`, or a chain is damaged.
-        // 2. The newest `keep` chains now cover too few days, or are not all intact, so an extra chain is kept.
-        // 3. The extra chain takes the space for the next full backup, which fails.
-        // 4. Old chains are deleted only after a successful backup, so the same would happen each night.
+        // Old chains are deleted only after a successful backup, so the failure would repeat each night.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);
