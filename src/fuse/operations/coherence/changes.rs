@@ -4,13 +4,13 @@
 //! itself. After a write of 5 bytes at the offset 100, it raises the size to at least 105. After an unlink, it
 //! subtracts one from the link count.
 //!
-//! Each update has a side effect: the kernel *discards* the attributes in the replies to requests that began earlier.
-//! The mount keeps a record of what the kernel may have of each inode, and enters both the update and its side effect
-//! there. Some replies are *protected*: they must not be discarded, because they are the only way to bring the kernel a
-//! value such as a new mode. So a write waits until the kernel has processed those replies.
+//! After such a change, the kernel also discards the attributes in the replies to requests that began earlier. That is
+//! harmful if the kernel needs one of those replies, for example to learn a new mode. A needed reply is *protected*:
+//! the reply to a write waits, for a limited time, until the kernel has processed the needed reply.
 //!
-//! The mount can also correct the copy by a *notification*, a message that it sends without a request. Only the holder
-//! of the inode's *update lock* may send notifications.
+//! The mount keeps a *record* of what the kernel may have of each inode, and enters each change there. The mount can
+//! correct the copy by a *notification*, a message that it sends without a request. Only the holder of the inode's
+//! *update lock* may send notifications.
 
 use crate::kernel_cache::inodes::ResizeGuard;
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -35,8 +35,9 @@ impl Call {
             if let Some(changed) = changed {
                 inode.note_attributes(changed);
             }
-            // The kernel may cache the attributes while they are *steady*: the copy is certainly right, apart from the
-            // times. Whether that holds after this reply depends on whether `min_size` is the file's real size.
+            // The kernel may cache the attributes while they are *steady*: the copy is certainly right, apart from
+            // the times. If `min_size` is the file's real size, this reply lets the copy catch up with a growth. If
+            // `min_size` is larger, this reply makes the copy wrong.
             inode.adjust_steadiness_to_write(min_size);
             // If the file grows, the cached page at its former end must be dropped: it has zeros after that end, where
             // other mounts may have appended data. Decide that while the record still has the former size.
@@ -75,8 +76,8 @@ impl Call {
     ) -> Result<T, E> {
         let is_last_name = seen.kind == FileKind::Directory || seen.nlink == 1;
         if is_last_name {
-            // The cluster must keep the removed inode while the kernel knows it. Record the removal, so that the mount
-            // counts the inode as in use until the kernel forgets it, which the kernel now does by itself.
+            // The kernel may still use the removed inode, so the cluster must keep it. From now on, the mount counts
+            // the inode as in use until the kernel forgets it. The kernel forgets a removed inode without being asked.
             self.handles().note_removal(seen.ino);
             return change.await;
         }

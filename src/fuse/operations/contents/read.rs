@@ -59,7 +59,8 @@ impl Call {
         page_read: &PageRead,
     ) -> Result<Bytes, Failure> {
         let Position { ino, offset } = from;
-        // The read may come from a mapping. Record its process, in case that process later loses a lock.
+        // The read may come from a memory mapping. Record the processes that may store in these pages, so that the
+        // mount can refuse to write the pages back if one of those processes loses a lock.
         self.record_caller_and_openers_as_mappers(ino, handle).await;
 
         let file = self.cluster_ino(ino);
@@ -82,7 +83,10 @@ impl Call {
         }
     }
 
-    /// The error number for the caller. If the file was deleted with the session that kept it, this records that loss.
+    /// The error number for the caller.
+    ///
+    /// The cluster deletes an open file without a name when the session that opened the file ends. If that is why the
+    /// read has failed, this also records that the caller has lost its changes.
     fn report_failed_read(&self, ino: Ino, handle: u64, failure: &Failure) -> Errno {
         let errno = of_failure(failure, CallKind::Query);
         self.record_loss_if_deleted(ino, handle, errno);

@@ -1,11 +1,15 @@
 //! Answers the queries about `.snapshots`, and about the inodes in it.
 //!
-//! The kernel knows these inodes by made-up numbers, their [*aliases*](crate::files::alias). For example, the alias of
-//! `docs/.snapshots/monday/report` has two parts: `ino` is the cluster's number for `report` in the snapshot `monday`,
-//! and `entered` is `docs`, a *live* directory: one outside of snapshots. A query is redirected to `ino`, and the inode
-//! numbers in its answer are turned into aliases again.
+//! The kernel knows these inodes by made-up numbers, their [*aliases*](crate::files::alias). An alias stands for two
+//! inodes. For `docs/.snapshots/monday/report`, they are:
 //!
-//! The cluster has no directory `.snapshots`, so the mount makes up the answers about it. Its `ino` equals `entered`.
+//! * `ino`: the cluster's number for `report` in the snapshot `monday`.
+//! * `entered`: `docs`, whose `.snapshots` the path has entered. That is a *live* directory: one outside of snapshots.
+//!
+//! The mount asks the cluster about `ino`, and turns the inode numbers in the answer into aliases again.
+//!
+//! The cluster has no directory `.snapshots`, so the mount makes up the answers about it. In the alias of
+//! `docs/.snapshots`, both `ino` and `entered` are `docs`.
 
 use super::attributes::for_kernel;
 use crate::files::alias::Alias;
@@ -21,8 +25,8 @@ impl Call {
         // Redirect the query to the cluster's inode.
         match query.about(alias.ino) {
             query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
-            // `docs/.snapshots/monday` is `docs` itself in that snapshot, so its number in the live tree is `entered`.
-            // The cluster would answer with the parent of `docs`, but by this path the parent is `.snapshots`.
+            // The parent of `docs/.snapshots/monday` is `.snapshots`. But to the cluster, `monday` is an old version of
+            // `docs`, so the cluster would answer with the parent of `docs`.
             Query::Parent { ino } if ino.live() == alias.entered => {
                 Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }

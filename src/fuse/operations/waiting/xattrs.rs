@@ -4,9 +4,9 @@
 //! directory above the mount must not hang, and it reads extended attributes of the mount's root. So the mount
 //! remembers those answers, and repeats these *last known* answers during an outage.
 //!
-//! The kernel checks permissions by last known answers too, although another mount may have revoked a permission since.
-//! So a caller that gets such an answer is marked as [*unchecked*](super::unchecked), and the mount checks it again
-//! later.
+//! One of those attributes is the ACL, by which the kernel checks permissions. A last known ACL may grant a permission
+//! that another mount has revoked since. So the mount marks a caller that gets a last known answer as
+//! [*unchecked*](super::unchecked), and checks the caller's permissions again later.
 
 use super::substitute::KeepWaiting;
 use crate::callers::rights::READ;
