@@ -11,9 +11,7 @@
 //! For example, on a machine with a node, `keelfs status` shows that node's cluster, even in a mount of another
 //! cluster. The user may not expect that, so a warning says which cluster is used.
 //!
-//! The keelfs package installs one file of settings, [`SETTINGS`]. *The package's node* is the node that this file
-//! describes. The *origin* of a mount is what the mount tells about itself: the id of its cluster, and the addresses of
-//! the nodes. In names, `keys` means a certificate with its private key.
+//! In names, `keys` means a certificate with its private key.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
@@ -50,16 +48,17 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
         Some(remote) => Ok(remote),
-        // Pass `args` here. `nearest` would mistake the certificate in `with_keys` for the user's `--tls`, which it
-        // refuses for a trial cluster. For the machine's cluster, `nearest` finds the certificate of `local` itself.
+        // Do not pass `with_keys`: `nearest` would take its certificate for the user's `--tls`, and refuse that flag
+        // for a trial cluster. `nearest` gets the certificate from `local` instead.
         None => nearest(args, Some(local), None),
     }
 }
 
 /// Finds the cluster for a subcommand that has a local path which leads into `mount`.
 ///
-/// If the subcommand has only local paths, the mount's cluster comes before steps 2 to 4 of the module's list. If it
-/// also has a path in the tree, the usual order holds, so that this path means the same file as in other subcommands.
+/// A cluster that the user names (step 1) always comes first. Next comes the mount's cluster, but only if all paths of
+/// the subcommand are local. Otherwise the usual order holds, so that a path in the tree means the same file as in
+/// other subcommands.
 pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -89,8 +88,8 @@ fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Re
 
 /// The cluster to use if none is named: steps 2 to 4 of the module's list.
 ///
-/// `local` is the node of this machine; `None` means the package's node. `path_mount` is the mount of a path in the
-/// arguments. Step 4 uses that mount if the working directory is in no mount.
+/// * `local`: the node of this machine. `None`: use `node_of_package`.
+/// * `path_mount`: the mount of a path in the arguments. Step 4 uses it if the working directory is in no mount.
 fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>) -> ExitResult<Remote> {
     let working_mount = Mount::of_working_directory();
     if has_default_trial_cluster(working_mount.as_ref()) {
@@ -110,12 +109,13 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
         None => &node_of_package()?,
     };
     if let Some(mount) = working_mount.as_ref().or(path_mount) {
+        // `origin` is what the mount tells about itself, such as the id of its cluster.
         match (local.cluster()?, &mount.origin) {
             // The machine has no cluster of its own, so step 4 applies.
             (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
-            // Step 3 applies, so warn if the mount shows another cluster. A machine that is only a client cannot tell:
-            // it does not know the id of its cluster, and `own` is nil.
-            (Some((own, _)), Some(origin)) if !own.is_nil() && own.as_u128() != origin.cluster => {
+            // Step 3 applies, so warn if the mount shows another cluster. A machine that is only a client does not
+            // know the id of its cluster: `own_id` is then nil, and cannot be compared.
+            (Some((own_id, _)), Some(origin)) if !own_id.is_nil() && own_id.as_u128() != origin.cluster => {
                 let point = shell_word(&mount.entry.path);
                 warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
             }
@@ -201,8 +201,8 @@ fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
 
 /// The node of this machine that `--config` and `--data` mean.
 ///
-/// Without `--config`, the package's file of settings is read. That file describes one node, so it is ignored if
-/// `--data` names another node.
+/// Without `--config`, this reads [`SETTINGS`], the file that the keelfs package installs. That file describes one
+/// node, so it is ignored if `--data` names another node.
 pub fn node(args: &LocalArgs) -> ExitResult<Local> {
     let file_of_package = || Some(PathBuf::from(SETTINGS)).filter(|file| File::open(file).is_ok());
     // Whether `--data`, without `--config`, names another directory than `package_data`.

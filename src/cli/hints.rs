@@ -58,9 +58,10 @@ pub async fn for_path(remote: &Remote, path: &TreePath) -> Option<String> {
     did_you_mean(remote, &[(path.clone(), mounted)]).await
 }
 
-/// Words the hint. `paths` has each absolute path that the user gave, and the place in a mount to which the same text
-/// leads as a local path. The hint suggests the path in the tree of each such place, unless the user gave just that
-/// path, or this client cannot reach the place. `None`: there is nothing to suggest.
+/// The text of the hint. `None`: there is nothing to suggest.
+///
+/// Each pair in `paths` is a path that the user gave, and where that path leads if it is read as a local one. A pair is
+/// skipped if this client cannot reach that place, or if the suggestion would only repeat the user's path.
 async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Option<String> {
     let mut words = Vec::new();
     for (path, mounted) in paths {

@@ -89,8 +89,8 @@ fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
         is_outdated |= mount_options(&[options]) != mount_options(wanted);
     }
-    // The warning repeats the last `-o` that the user has given, and so needs one. `wanted` is empty only if there was
-    // none: `-o defaults` does not clear the list, but is saved as the option `defaults`.
+    // If `wanted` is empty, the user has never given `-o`, so the warning has no option to name. Even `-o defaults` is
+    // saved in `wanted`.
     if is_outdated && !wanted.is_empty() {
         let option = format!("-o {}", shell_word(wanted.join(",").as_ref()));
         warn(&format!(

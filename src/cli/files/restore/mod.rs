@@ -1,11 +1,13 @@
 //! `keelfs restore`: load a backup, or any other tar archive, into the tree.
 //!
-//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses calls that
-//! would delete more than their user can mean, and [`report`] tells the effects.
+//! The input is a full backup with its incremental backups, or one archive of another program. The *members* of the
+//! archives (their files, directories and links) are first created in a hidden directory ([`Staging`]). They get to
+//! the target only if all archives are intact.
 //!
-//! The archives are a full backup and its incremental backups, or one archive of another program. A backup begins with
-//! a *start*, which says what was saved, and as of which log entry. The *members* of an archive are its names. They are
-//! first created in a hidden directory ([`Staging`]), and get to the target only if all archives are intact.
+//! A backup begins with a header, its *start*, which says what was saved, and as of which log entry.
+//!
+//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses a restore that
+//! would probably delete more than the user intends, and [`report`] tells the effects.
 
 mod guard;
 pub mod report;
@@ -78,22 +80,17 @@ async fn run(
     let archives = sources.len();
     let mut signals = Signals::listen()?;
 
-    // A program that still has an old file open after the restore does not see the restored file. To warn of that,
-    // `warn_of_users` below asks the cluster which mounts use deleted files, and this filter says which files count:
-    //
-    // * If the target exists: all that was below the target.
-    // * If the target is missing although the backup was made of this path, somebody may have deleted the target while
-    //   it was in use. A deleted directory has no name, so the filter selects all directories that were deleted in the
-    //   target's parent.
+    // A program that still has an old file open after the restore does not see the restored file. This filter selects
+    // the old files, so that `warn_of_users` below can name the mounts that still use them. Even a missing target may
+    // have old files: if the backup was made of this path, somebody may have deleted the target while it was in use.
     let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
 
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
-    // The limits of the target, such as a quota, are checked when the restored tree becomes visible. With
-    // `checks_limits`, the upload fails earlier: as soon as it exceeds a limit. That is right only if all uploaded
-    // files stay, but a later archive may delete the files of an earlier one. So it needs either a single archive, or
-    // `--only`, which has read all archives in advance, and skips the files that would be deleted again.
+    // Let the upload fail as soon as it exceeds a limit of the target, such as a quota. With several archives, that
+    // would be too early, because a later archive may delete the excess. The limits are then checked only when the
+    // restored tree becomes visible. `--only` is an exception, because it skips the files that would be deleted again.
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;
