@@ -51,9 +51,8 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
-        // The tree has no snapshots of its own, but needs this one counter: how many extents had been copied between
-        // files when the snapshot was taken. `queries/snapshot_sizes.rs` subtracts it from the counter of the next
-        // newer tree, because the extents that were copied in between affect how much memory the snapshot takes.
+        // The tree has no snapshots of its own, but keeps the count of the extents that had been copied between files.
+        // `queries/snapshot_sizes.rs` needs that count to estimate how much memory the snapshot takes.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }
