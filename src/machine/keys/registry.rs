@@ -93,8 +93,8 @@ impl Registry {
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
-            // The certificate is not *tracked*, because it may date from a release whose nodes did not record its use.
-            // A tracked certificate without such a record would count as unused.
+            // *Tracked* means that the nodes have recorded each use of the certificate, and so can tell whether it is
+            // unused. But this certificate may date from an earlier release, whose nodes recorded no uses.
             let is_tracked = false;
             self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }

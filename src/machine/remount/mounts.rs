@@ -169,8 +169,8 @@ impl Mounts {
     /// Unmounts everything, mounts again, and returns the failures. If an unmount fails, the remaining mounts stay, and
     /// those that are unmounted already are mounted again.
     ///
-    /// A node reads the options of its mount only at its start, so it must restart. `has_node_restarted`: the caller
-    /// has restarted the node already, so that the node only has to be asked to mount.
+    /// A node reads the options of its mount only at its start, so this restarts the node. If the caller has done so
+    /// already (`has_node_restarted`), this asks the running node to mount instead.
     pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
@@ -230,8 +230,8 @@ impl Mounts {
     fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
-            // The node comes first, because its restart is urgent. If the process of the old mount has ended with an
-            // error, a node that is not restarted will soon mount again by itself, and with its old options.
+            // Restart the node before anything else. Otherwise the node could mount again by itself, with its old
+            // options. It soon does so if the process of the old mount has ended with an error.
             let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
             failures.extend(mounted.err());
         }
