@@ -53,8 +53,8 @@ pub struct AdmissionControl {
     /// connects to its peers only to repair its own log or Raft snapshot. It has no records to check them against, so
     /// every handshake succeeds.
     pub published: OnceLock<Arc<Published>>,
-    /// Each node's latest process whose log was found to reach as far as the node had acknowledged, and when that
-    /// process first connected. [`AdmissionControl::check_log_end`] must check each process only once.
+    /// For each node: its latest process that has passed [`AdmissionControl::check_log_end`], and when. A process is
+    /// checked only once. It sends the end of its log as of its start, so a later check could reject it wrongly.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
