@@ -64,8 +64,7 @@ pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
 /// A stranded program is always reported alone, because it has its own advice.
 fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
-    // It is enough to test `a`. Whether a program is stranded follows from `harm` and `restarted` (it has used a dead
-    // mount, and was not restarted), and `b` must agree with `a` in both.
+    // `b` needs no such test: two incidents with the same `harm` and `restarted` are both stranded, or neither is.
     let is_stranded = a.advice.is_some();
     !is_stranded && is_same_event && a.restarted == b.restarted
 }
