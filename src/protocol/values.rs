@@ -82,14 +82,16 @@ pub struct Renewal {
     pub lease_us: u64,
 }
 
-/// Lets a client work out what its lease costs other clients. This is the body of the response with a [`Renewal`].
-/// Earlier releases neither send nor read it.
+/// Lets a client estimate how long its lease delays the changes of other clients, so that it can give back an idle
+/// lease that costs too much. This is the body of the response with a [`Renewal`]. Earlier releases neither send nor
+/// read it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseCost {
     /// How long the request has waited at the node. The rest of the client's wait was the round trip.
     pub held: Duration,
-    /// How much the node's own leases have delayed changes, since the start of its process.
+    /// How long the node's own leases have delayed changes, since the start of its process. This counts too, because a
+    /// client's lease makes its node keep a lease.
     pub node_total: Duration,
 }
 
