@@ -175,14 +175,13 @@ impl Copier<'_> {
         // Two files of this tree are the same if their inode numbers in the tree are equal. `file.ino` is such a number
         // if `to` is in the tree, or in a mount of it.
         let replaced = Some(Ino(file.ino));
-        // Whether a local path leads into a mount of this tree, and there to the inode of `to`.
         let leads_to_replaced_inode =
             |local| local_target(local).and_then(|file| paths::mounted_inode(self.tree, file)) == replaced;
         // Files outside the tree are compared by their device and their inode number on this machine.
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
 
         let is_same = match (link, to) {
-            // Applied to `to` itself, the test only asks whether `to` is in a mount of this tree.
+            // `to` is in a mount of this tree: only then does its local path lead to an inode of the tree.
             (Endpoint::Tree(link), Endpoint::Local(to)) if leads_to_replaced_inode(to) => {
                 paths::target_inode(self.tree, link).await? == replaced
             }

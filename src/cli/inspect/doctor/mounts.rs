@@ -64,8 +64,8 @@ pub fn check(local: &Local) -> Vec<Finding> {
     });
     findings.extend(check_detached(&servers));
 
-    // A client that should have a mount needs a line for it in fstab. `fstab::lines` has only the lines that show the
-    // tree, and those of bind mounts do not count.
+    // A client that should have a mount needs a line for it in fstab. `fstab::lines` has the keelfs mounts and the bind
+    // mounts of their directories. A bind mount alone is not enough.
     let wants_mount = local.settings_of_service().is_some_and(|settings| settings.mount.is_some());
     let is_client_with_mount = wants_mount && Path::new(NODES).exists();
     let has_mount_line = || fstab::lines().iter().any(|line| !line.is_bind());
@@ -208,8 +208,7 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
     match probe::health(path) {
         Health::Responds => match difference(&processes, path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
-            // At least one process fits what is wanted, and counts as the current mount. So if another process runs
-            // another release, it serves a former mount.
+            // The current mount is as wanted. So a process of another release must serve a former mount.
             None if processes.into_iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
@@ -315,8 +314,7 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     }
 
     // `mount -o remount,ro` makes a mount read-only without changing the arguments of its process, so look at the
-    // kernel's flag `ro`. That flag is compared only for a node's mount, because a client's mount also has the flag,
-    // without the option, if the client's certificate allows only reading.
+    // kernel's flag `ro`. A client's mount is left out: there, a read-only certificate also sets that flag.
     let is_node_mount_read_only = *is_of_node && table::mounted_at(path)?.has("ro");
     if is_node_mount_read_only && !comparable_options(options)?.read_only {
         return Some(format!("is read-only, but {file} does not ask for that"));
