@@ -51,9 +51,9 @@ pub fn check(mounts: &Mounts) -> ExitResult {
     // Check that this command can restart each container that no service owns. The other containers stop and start with
     // their services.
     //
-    // The check is postponed if an owner is unknown. Only Podman labels a container with its owner, so a service that
-    // calls Docker or Podman, and that no label names, may own any of the containers. `stop_users` makes the check
-    // later, when the services have stopped and only ownerless containers are left.
+    // Only Podman labels a container with its owner. So a service may call Docker or Podman although no label names
+    // it. Such a service may own any of the containers. The check is then left to `stop_users`, which makes it when the
+    // services have stopped and only ownerless containers are left.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
     let has_labeled_container = |service: &Unit| containers.iter().any(|container| owns(service, container));
     let has_unknown_owner = services.iter().any(|service| !has_labeled_container(service) && calls_engine(service));

@@ -1,5 +1,5 @@
-//! Finds what a process holds of a file system: its mounts, open files and mappings. For example, a container that
-//! still has the device of a dead mount among these needs a restart.
+//! Finds the file systems that a process holds through its mounts, open files and mappings. A file system is identified
+//! by its device number. For example, a container that still holds the device of a dead mount needs a restart.
 //!
 //! A *volume* is a directory of the tree that was mounted for a container to use. In the container's table of mounts,
 //! it has the device of the keelfs mount, and its *root* is that directory.
@@ -25,9 +25,11 @@ pub struct DeviceUse {
 }
 
 impl DeviceUse {
-    /// Whether this mount is no volume, but only repeats one of the machine's mounts, `originals`. A repeated mount has
-    /// the device of the original, and its path ends in the original's path: `/srv/shared` in a copy of the machine's
-    /// mount namespace, or `/host/srv/shared` in a container that sees all files of the machine.
+    /// Whether this mount is only a copy of one of the machine's mounts, `originals`. Such a copy is not a volume.
+    ///
+    /// A copy has the device of the original, and its path ends in the original's path. For example, `/srv/shared` has
+    /// the same path in a copy of the machine's mount namespace, and may be `/host/srv/shared` in a container that sees
+    /// all files of the machine.
     pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);
@@ -46,8 +48,8 @@ pub fn mounts_of(pid: u32) -> Vec<DeviceUse> {
     MountTable::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
 }
 
-/// The inodes that a process has as volumes from the keelfs mount with this device. The caller can check whether they
-/// still exist: a volume stays with its inode, even if a restore gives the volume's path to another inode.
+/// The root inodes of a process's volumes on this device. The caller can check whether these inodes still exist: a
+/// volume stays with its inode, even if a restore gives the volume's path to another inode.
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
     // Volumes in `.snapshots` are left out, because there the kernel has other inode numbers than the cluster.
     let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
