@@ -23,7 +23,7 @@ use super::arguments::{AttributeChanges, NewNode, Quota};
 use super::types::{Ino, Name};
 use serde::{Deserialize, Serialize};
 
-/// A step of a restore.
+/// A step of a restore. The *body* of a step is the file data that is sent with its command.
 ///
 /// While the hidden tree is being built, the old tree still exists, and the two together may exceed a quota into which
 /// each would fit. So only the last step checks the quotas, as if the old tree were deleted already.
