@@ -29,10 +29,11 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     let turn = timing.heartbeat / 2;
     // `election_max` is both the longest election timeout and the length of the voter lease.
     let voter_lease = timing.election_max;
+    // A new process may not campaign until a majority has checked and admitted it.
     parts.admission.admitted().await;
-    // This loop polls, so that the leader's messages need not wake it. Polling hardly delays a campaign, even if a new
-    // leader is elected and falls silent during one sleep. This node must wait for a voter lease after that leader's
-    // last message anyway, and no sleep is much longer than a voter lease.
+
+    // This loop polls, so that the leader's messages need not wake it. That hardly delays a campaign: this node must
+    // wait for a voter lease after any leader's last message anyway, and no sleep is much longer than that.
     loop {
         let Some((leader, last_message_at)) = last_message_of_leader(&parts) else {
             sleep(timing.election_min).await;
