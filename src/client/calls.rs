@@ -2,7 +2,10 @@
 //!
 //! Commands and most queries name inodes, and not paths. So each operation by path consists of a few of these calls.
 //! For example, removing `/a/b` is [`Client::locate`], which finds the inode of `/a`, and then [`Client::run`] with the
-//! command `Unlink`. Each call goes to the proxy with a deadline, and the proxy retries it until then.
+//! command `Unlink`.
+//!
+//! Each call goes to the *proxy*, which stands for the cluster in this process, and has the client's session. The proxy
+//! retries the call until its deadline.
 
 use super::error::{Error, Result};
 use super::path::TreePath;

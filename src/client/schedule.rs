@@ -1,7 +1,4 @@
 //! Schedules, by which the cluster takes and deletes snapshots itself.
-//!
-//! A change of a schedule can fail here, for invalid arguments, or in the cluster. `submit_snapshot_command` takes the
-//! command as a `Result`, and passes an error through. So each method names its action once, for both kinds of error.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -29,6 +26,7 @@ impl Client {
     /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root,
     /// with a certificate that is not scoped.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
+        // The error for invalid arguments passes through the call below, and so gets the same context as a refusal.
         let command_if_valid = schedule_command(name, every, keep);
         self.submit_snapshot_command(command_if_valid)
             .await
