@@ -53,7 +53,8 @@ impl WriteBehindClient {
             cache.end_queued(payload.touched);
         }
 
-        // Skip the sender's next pause if there is urgent work.
+        // The sender usually pauses to gather changes. Skip that pause if the queue fills a request already, or if the
+        // delegation is no longer usable, and must be returned to the cluster.
         let must_return = || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable());
         if holder.queue.fills_request() || must_return() {
             self.wake_sender.notify_one();
@@ -65,11 +66,11 @@ impl WriteBehindClient {
     /// errors only to the programs whose changes were not durable yet.
     fn report_durable(&self, queue: &Queue) {
         let Some(programs) = self.programs.get() else { return };
-        // The queue is confirmed in order, so all changes are durable except the latest `queue.changes`. If those are
-        // all locks and closes, giving them up would count as no loss, so everything may be treated as durable.
         if queue.changes_files() {
+            // The queue is confirmed in order, so all changes are durable except the latest `queue.changes`.
             programs.note_durable_except(queue.changes);
         } else {
+            // At most locks and closes are unconfirmed. Giving those up would count as no loss.
             programs.note_durable();
         }
     }
