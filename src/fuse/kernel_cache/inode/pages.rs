@@ -19,8 +19,7 @@ impl KernelInode {
         self.pages.oldest_version.get_or_insert(self.newest.version);
         self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
-        // If another thread has made a hole and may not have processed its reply yet, that thread may overwrite the
-        // pages of this read with zeros (see `note_hole`).
+        // Another thread's `fallocate` may still fill these pages with zeros (see `note_hole`).
         let may_be_zeroed = self.pages.clearing.overlaps(caller);
         if may_be_zeroed {
             self.mark_pages_outdated();
