@@ -284,17 +284,17 @@ fn verdict_line(node: &NodeResult) -> String {
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or(verdict, String::as_str))
 }
 
-/// Fails unless all replicas agree. `was_repaired`: the check ran with `--repair`.
-fn conclusion(comparison: &CheckReport, was_repaired: bool) -> ExitResult {
+/// Fails unless all replicas agree.
+fn conclusion(comparison: &CheckReport, tried_repair: bool) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
-    if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, was_repaired))) }
+    if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, tried_repair))) }
 }
 
 /// The advice for damaged data. It tells the user to restore or delete files only when no node is left that could have
 /// an intact copy. Witnesses do not count, because they do not keep the contents of files.
-fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
+fn cure_of_damage(nodes: &[NodeResult], tried_repair: bool) -> &'static str {
     let data_nodes = || nodes.iter().filter(|node| !node.is_witness);
-    if !was_repaired {
+    if !tried_repair {
         "Run `keelfs check --repair`"
     } else if data_nodes().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
         // Some data node has read all its data, and has no damage left.
@@ -324,7 +324,7 @@ fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
 }
 
 /// The error message: each kind of problem, with its nodes and what to do.
-fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
+fn problems(comparison: &CheckReport, tried_repair: bool) -> String {
     let list = |ids: Vec<NodeId>| ids.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let nodes_with = |has_problem: fn(&NodeResult) -> bool| -> Vec<NodeId> {
         comparison.nodes.iter().filter(|node| has_problem(node)).map(|node| node.id).collect()
@@ -338,7 +338,7 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     let mut parts = Vec::new();
     if !damaged.is_empty() {
         let files = in_files(comparison.nodes.iter().flat_map(|node| &node.scrub));
-        let cure = cure_of_damage(&comparison.nodes, was_repaired);
+        let cure = cure_of_damage(&comparison.nodes, tried_repair);
         parts.push(format!("with damaged data: node {}{files}. {cure}", list(damaged)));
         if files.contains("/.snapshots/") {
             parts.push(
@@ -389,8 +389,8 @@ fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     }
     let highest_count = counts.values().max().copied().unwrap_or(0);
     let nodes_without_hash = nodes.iter().filter(|node| node.state_hash.is_none()).count();
-    // A reported hash can still win or tie if all nodes without a hash turn out to have it. The most frequent hash
-    // always can, so a second such hash makes the result uncertain.
+    // For each hash, suppose that all nodes without a hash turn out to have this one. Would it then win or tie? The
+    // most frequent hash always would. If a second hash would too, the result is uncertain.
     let possible_winners = counts.values().filter(|count| **count + nodes_without_hash >= highest_count).count();
     if possible_winners > 1 {
         return None;
