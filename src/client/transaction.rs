@@ -253,10 +253,7 @@ impl Client {
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
 
-        // The proxy fills in the fields that are left empty here. It uploads the contents into files without names, and
-        // lists them as the `pieces` of each `Step::Write`. It may add empty files as `spares`. The reason: each
-        // changed file needs a log index of its own as its version, but the transaction has only one index. So the
-        // other changed files take over the versions of the uploaded files, and the spares supply further versions.
+        // `Proxy::transact` uploads the contents, and then fills in `spares` and the `pieces` of each `Step::Write`.
         let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
@@ -265,8 +262,8 @@ impl Client {
                 return Ok(Committed { index: index.0, versions: versions.iter().map(|version| version.0).collect() });
             }
             Ok(Reply::Aborted { position, why }) => return Err(transaction.refused(position as usize, why)),
-            // Others have changed the files after the upload. A file's version must never fall, so the uploaded
-            // versions were too old to be taken over. The proxy has retried with new spares until the timeout.
+            // The changed files get the log indexes of the uploads as their versions, and a version must never fall. So
+            // an attempt fails if others change these files after the uploads. The proxy has retried until the timeout.
             Err(Failure::Refused(Refusal::Raced)) => {
                 Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
             }
