@@ -51,8 +51,11 @@ impl<'a> FilterCheck<'a> {
         //
         // The first attempt alone proves nothing: a real filter may write as much to its own pipes and to standard
         // error, while another program changes the file. But a real filter writes about the same amount in each
-        // attempt. So a command is a formatter if it seemed to edit the file in the previous attempt, and now writes
-        // less than half as much. It must also write less than half of the content, too little to rewrite the file.
+        // attempt. So a command counts as a formatter only if all of this holds:
+        //
+        // * It seemed to edit the file in the previous attempt.
+        // * It now writes less than half as much as then.
+        // * It now writes less than half of the content, too little to rewrite the file.
         let previous_edit = self.edited_bytes;
         let is_formatter = previous_edit.is_some_and(|edited| other_bytes < edited.min(old.len() as u64) / 2);
 
@@ -97,10 +100,12 @@ impl<'a> FilterCheck<'a> {
             return false;
         }
 
-        // If the old content has the file's name too, a filter may simply have copied the name to its output. But
-        // source files often name themselves in a comment, and a report about them should still be refused. So the old
-        // content excuses the name in only three cases: the content is short; the name has no extension, and so may be
-        // an ordinary word such as `state`; or both content and output are JSON, as with `jq -c`.
+        // A filter may simply have copied the name from the old content. But source files often name themselves in a
+        // comment, and a report about them should still be refused. So the name counts as copied in only three cases:
+        //
+        // * The content is short.
+        // * The name has no extension, and so may be an ordinary word such as `state`.
+        // * Both content and output are JSON, as with `jq -c`.
         let is_json = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
         let stays_json = is_json(output) && is_json(old);
         let may_come_from_content = is_short(old) || self.path.extension().is_none() || stays_json;

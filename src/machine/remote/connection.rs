@@ -87,7 +87,7 @@ impl Remote {
         self.keys.is_some()
     }
 
-    /// The nodes that the user has named.
+    /// The nodes to contact, as the user has named them or this machine's configuration lists them.
     pub fn nodes(&self) -> &[SocketAddr] {
         &self.nodes
     }

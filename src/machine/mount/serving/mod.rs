@@ -1,7 +1,7 @@
 //! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
 //!
 //! The cluster may be unreachable at first, as when all machines boot together. A mount then retries, within time
-//! limits like those of NFS, and there are two orders:
+//! limits like those of NFS. Whether the mount is visible during that wait depends on who has started it:
 //!
 //! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
 //! * A mount *beside a node*, which the node starts for `keelfs serve --mount`, appears
@@ -11,8 +11,7 @@
 //! So creating the mount in the kernel and serving it are separate steps; in between, the mount is [`Unserved`].
 //!
 //! The *parent* is the process that has started this one, such as the helper of mount(8), or a node. The parent may
-//! wait for reports: why there is no mount yet, and finally that the mount exists. This process is in the *foreground*
-//! while the parent waits, and in the *background* afterwards.
+//! wait for reports: why there is no mount yet, and finally that the mount exists.
 //!
 //! [`serve`] has the order of the steps. `cluster` reaches the nodes, as often as `retries` allows. `kernel` creates
 //! the mount and begins to serve it, and `ending` ends it.
@@ -122,7 +121,8 @@ pub async fn serve(
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
     // A thread restarts the containers and services that a dead mount or a lost lock has broken. There is no such
-    // thread for a mount in another namespace, whose path means another place for this process.
+    // thread for a mount in another namespace, whose path means another place for this process. The thread writes its
+    // problems and restarts to `findings`, which `serve_until_end` reports to the cluster.
     let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
     serve_until_end(mounted, tree.proxy, &findings, signals).await
 }
