@@ -109,7 +109,11 @@ fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
     }
 }
 
-/// A disk that is full, has only a small share free, or has few bytes free.
+/// A lack of space. The first case that applies is reported:
+///
+/// 1. The disk is full: a warning.
+/// 2. Only a small share of the disk is free: a warning.
+/// 3. The share is large enough, but less than [`LOW_BYTES`] is free: a notice.
 fn of_space(report: &NodeReport) -> Option<Problem> {
     let advice = match report.witness {
         // Deleted files free nothing on a witness (see `of_witness`).
@@ -123,13 +127,14 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     }
     let free = report.free_bytes?;
     // Earlier releases do not tell the size of their disk. It is then estimated from the free space and the log.
-    let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
-    // With `ample` bytes free, a small share is no problem. A trial cluster, as on a laptop, needs far less.
-    let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    // The unused rest of the log's last segment, up to 64 MiB, counts as free. On a full disk of 200 MiB, that rest
-    // alone can exceed a tenth, and would prevent the warning. So a tiny disk is judged as if it had `LOW_BYTES`.
-    let free_min = FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64;
-    if free < ample && (free as f64) < free_min {
+    let disk_bytes = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
+    // With `ample_bytes` free, a small share is no problem. A trial cluster, as on a laptop, needs far less.
+    let ample_bytes = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
+    // A tiny disk is judged as if its size were `LOW_BYTES`. The reason: `free` includes the unused rest of the log's
+    // last segment, up to 64 MiB. On a full disk of 200 MiB, that rest alone can exceed a tenth, and hide the problem.
+    let free_min = FREE_SHARE_MIN * disk_bytes.max(LOW_BYTES) as f64;
+    let is_share_small = (free as f64) < free_min;
+    if is_share_small && free < ample_bytes {
         let of_all = report.disk_bytes.map(|bytes| format!(" of {}", size(bytes))).unwrap_or_default();
         let what = format!("its disk has only {}{of_all} free", size(free));
         return Some(Problem::warning("disk-fills-up", what, advice));
