@@ -60,9 +60,9 @@ pub trait Call: Into<Request> + Send {
 
     /// Whether the client must send the command's body again after this response.
     ///
-    /// The leader refuses a command that is *late* (see `TimelySubmit`), but keeps its body for a while. So the client
-    /// repeats the command without the body. The response to that repetition may mean that the leader no longer has the
-    /// body ([`BODY_DROPPED`](crate::BODY_DROPPED)).
+    /// The leader refuses a command that was sent too long ago, but keeps its body for a while. So the client repeats
+    /// the command without the body. This function tests the response to that repetition: it may mean that the leader
+    /// no longer has the body ([`BODY_DROPPED`](crate::BODY_DROPPED)).
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
@@ -150,7 +150,8 @@ requests! {
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
     /// From a node to the leader: get the number of bytes that still fit on the disks of a majority.
     GetWritable {} -> Writable(u64);
-    /// From a mount: get the orphans that this session has not yet reported as unused, with numbers above `after`.
+    /// From a mount: get the *orphans*, inodes without a name, that this session has not yet reported as unused. The
+    /// list begins after the inode `after`.
     ///
     /// Mounts send this regularly, so the node also uses the response to ask for their open files: while the node runs
     /// a [`ListOpenFiles`], the response has a body, and the mount then sends a [`ReportOpenFiles`].
@@ -177,9 +178,10 @@ requests! {
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
     /// As `ReadIndex`, but the leader always lets a majority confirm that it leads, instead of relying on its clock.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
-    /// From a client with a cache: begin or renew the lease that has the number `client`. With `dropped: Some(index)`,
-    /// the client confirms that it has dropped the cached answers that the entries up to that index touch. With
-    /// `dropped: None`, it gives the lease back.
+    /// From a client with a cache: begin or renew the lease that has the number `client`.
+    ///
+    /// * `dropped: Some(index)`: the client has dropped the cached answers that the entries up to that index touch.
+    /// * `dropped: None`: the client gives the lease back.
     RenewLease { client: u64, dropped: Option<u64> } -> Renewal(Renewal);
     /// As `RunQuery`, for a client that wants to cache the answer.
     LeasedQuery { query: Query, wait_ms: u32 } -> LeasedAnswer(Box<LeasedAnswer>);
@@ -216,9 +218,11 @@ requests! {
     /// A `Propose` with the time of a `TimelySubmit`.
     TimelyPropose { propose: Propose, heard: ClusterTime };
     /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
-    /// order. The body of the message is the concatenation of their bodies. The response describes the client's
-    /// delegation. With empty `entries`, the client only asks about its delegation, and the node responds from its own
-    /// state, without the leader.
+    /// order. The body of the message is the concatenation of their bodies.
+    ///
+    /// The response describes the client's *delegation*, which reserves inodes for that client. With empty `entries`,
+    /// the client only asks for that description, and the node responds from its own state, without the leader.
+    ///
     /// `first_outstanding` is as in [`fs::Request`]: the lowest sequence number for which the client awaits a reply.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
