@@ -48,6 +48,7 @@ impl Holder {
 
     /// Queue a grant, if waiting commands need one.
     fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
+        // `next_grant` has the inodes that the waiting commands need.
         let Some(wanted) = self.next_grant.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
         let needed: Vec<Ino> =
@@ -73,7 +74,8 @@ impl Holder {
     ///
     /// * the inodes that a program has seen in the same listing as a needed inode;
     /// * those `predicted` for a program that walks through a tree, such as `rm -r`;
-    /// * those that earlier *bursts* have used, short runs of changes that began at the same inode as this one.
+    /// * those that earlier *bursts* have used, if they began at the same inode as the current burst. A burst is a
+    ///   short run of changes.
     fn with_likely_inodes(&self, needed: &[Ino], predicted: &[Ino], now: Instant) -> Vec<Ino> {
         let listed_together = needed.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
         let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
