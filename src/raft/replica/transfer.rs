@@ -17,9 +17,10 @@ impl Replica {
     /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
-        // A voter does not vote for the time `voter_lease` after its start. It may have been the leader, and has
-        // forgotten which leases it gave, but they all end within that time. This node does not know when a voter has
-        // restarted, so it counts from the moment at which the voter's new process first connected here.
+        // A restarted voter may have been the leader, and has forgotten which leases it gave. They all end within the
+        // time `voter_lease`, so the voter waits that long before it votes.
+        //
+        // The time of the restart is not known here. So count from the first connection of the voter's new process.
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
@@ -31,14 +32,19 @@ impl Replica {
         self.transfer_to_one_of(|_| true).await
     }
 
-    /// Transfer leadership to the best of the `chosen` voters that have responded within `silence_max`. A voter with
-    /// disk space is preferred, then a data node to a witness, and then a near voter that lags little. Returns the new
-    /// leader, or `None` if the transfer has failed.
-    pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    /// Transfer leadership to the best voter that `eligible` accepts. Returns the new leader, or `None` if the transfer
+    /// has failed.
+    ///
+    /// The voter must have responded within `silence_max`. Among such voters, the preferences are, in this order:
+    ///
+    /// 1. A voter with disk space.
+    /// 2. A data node rather than a witness.
+    /// 3. A near voter that lags little.
+    pub(super) async fn transfer_to_one_of(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         // A node with space is preferred, because a leader without space would transfer leadership again.
         let with_space =
-            self.parts.successor(self.silence_max, |node| chosen(node) && self.parts.disks.has_space(node));
-        let successor = with_space.or_else(|| self.parts.successor(self.silence_max, &chosen))?;
+            self.parts.successor(self.silence_max, |node| eligible(node) && self.parts.disks.has_space(node));
+        let successor = with_space.or_else(|| self.parts.successor(self.silence_max, &eligible))?;
         self.transfer_leader(successor).await.ok()?;
 
         let mut leader = self.leader();
