@@ -5,14 +5,10 @@
 //! on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app`
 //! means `/app/note` in that mount's cluster. Throughout this file, `typed` is a local path as the user has typed it.
 //!
-//! In `txn` and `lock --publish`, a path in the tree may lack its first slash. There a relative path has two possible
-//! meanings ([`GivenPath::Either`]), and [`disambiguate`] chooses one.
-//!
-//! A mount tells its *origin*: its cluster, and the directory of the tree that it shows. A mount of an earlier release
-//! tells none. The *scope* is the directory to which a scoped certificate restricts this client, and is otherwise `/`.
-//!
 //! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, if
-//! the mount's directory is no longer at that path in the tree, or if a path could mean two files.
+//! the mount's directory is no longer at that path in the tree, or if a path could mean two files. The last case
+//! arises in `txn` and `lock --publish`, where a path in the tree may lack its first slash. There a relative path has
+//! two possible meanings ([`GivenPath::Either`]), and [`disambiguate`] chooses one.
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
@@ -78,7 +74,7 @@ pub async fn all(
     Ok((remote, paths))
 }
 
-/// The place in a mount to which a path leads as a local path. `None`: the path can only be a path in the tree.
+/// Looks up the argument as a local path, and finds its mount. `None`: the argument can only be a path in the tree.
 fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
     let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
     let is_local = matches!(path, GivenPath::Local(_));
@@ -87,6 +83,7 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
     let must_report_failure = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
     match MountedPath::find(typed, limit) {
         Ok(None) if is_local => Err(not_mounted(typed)),
+        // Without its origin, it is unknown which cluster and directory the mount shows.
         Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
         Ok(found) => Ok(found),
         Err(why) => match why.kind() {
@@ -102,8 +99,11 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
     }
 }
 
-/// The path in the tree by which this client reaches `found`, a file of a mount. With a scoped certificate, that path
-/// begins at the top of the scope.
+/// Turns `found`, a local path in a mount, into this client's path in the tree.
+///
+/// The mount's *origin* names its cluster, and the directory of the tree that it shows. A mount of an earlier release
+/// tells no origin. The result begins at the top of the *scope*: the directory to which a scoped certificate restricts
+/// this client, or else `/`.
 pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
     let (Some(origin), Some(whole)) = (&found.mount.origin, found.whole()) else { return Err(unknown_origin(typed)) };
     if remote.cluster().await?.as_u128() != origin.cluster {
@@ -147,9 +147,10 @@ fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
     in_tree == in_mount || in_tree == Ino::ROOT || in_mount == Ino::ROOT
 }
 
-/// For subcommands that follow a symbolic link at the end of a path: fails if the user has named the link by a local
-/// path, and the link leaves its mount. Such a link leads to one file on this machine, and to another file in the tree.
-/// `path` is what `given` was resolved to.
+/// Fails if `given` is the local path of a symbolic link that leaves its mount. Such a link leads to one file on this
+/// machine, and to another file in the tree.
+///
+/// Subcommands that follow a link at the end of a path call this. `path` is what `given` was resolved to.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
     let typed = match given {
         GivenPath::Local(typed) => typed,
@@ -173,9 +174,9 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     Ok(())
 }
 
-/// For subcommands that list the locks, quotas or expiries at and below a path: returns the path to examine. A symbolic
-/// link has no locks, quotas or entries, and the answer "none" would mislead. So for a link, this is the link's target,
-/// if the tree has that file.
+/// The path whose locks, quotas or expiries a subcommand lists: normally `path` itself. A symbolic link has no locks,
+/// quotas or entries, and the answer "none" would mislead. So for a link, this is the link's target, if the tree has
+/// that file.
 pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult<TreePath> {
     Box::pin(check_link(remote, given, path)).await?;
     let tree = remote.tree().await?;
@@ -269,9 +270,10 @@ async fn disambiguate(
     let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
     // The working directory decides whether one meaning is clearly right.
     match MountedPath::if_known(".".as_ref()) {
-        // The user works in the root of the tree, where `from_root` begins too. For a mount without an origin,
-        // `is_root` can only guess. If the two meanings are different files, that guess is not trusted.
+        // If the user works in the root of the tree, `from_root` is right.
         Some(working) => {
+            // For a mount without an origin, `is_root` can only guess. If the two meanings are different files, that
+            // guess is not trusted.
             let distrusts_guess = working.mount.origin.is_none() && are_different_files;
             if !distrusts_guess && is_root(remote, &working).await {
                 return Ok(from_root.clone());

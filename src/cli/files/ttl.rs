@@ -41,14 +41,14 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
 }
 
-/// The files that will expire at or below `target`, to which `path` leads. If `path` is a symbolic link, the link's own
-/// expiry is included.
+/// The files that will expire at or below `target`. If `path` is a symbolic link to `target`, the link's own expiry is
+/// included too.
 async fn expiring(client: &Client, path: &TreePath, target: &TreePath) -> ExitResult<Vec<Expiring>> {
     // `real_directory` follows the links in the directories of `path`, but not a link at its end.
     let named_file = &client.real_directory(path).await?;
     let mut all = client.expiring_below(target).await?;
-    // The named file is already covered if it is no link, and so is `target` itself. It is also covered if it is a link
-    // below its own target, such as `/a/up` that leads to `/a`.
+    // Usually the named file is `target` itself, and so is covered already. A link is covered only if it lies below its
+    // own target, such as `/a/up` that leads to `/a`.
     let is_covered = named_file.as_ref().starts_with(target);
     if !is_covered {
         all.extend(client.expiring_below(named_file).await?);
