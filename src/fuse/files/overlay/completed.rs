@@ -26,12 +26,12 @@ pub(super) struct Completed {
     pub(super) data: Bytes,
     /// The write reached to the end of the file. So it may have been an append to a file that ended at `offset`.
     pub(super) is_at_end: bool,
-    /// The parts of the write that no page read has returned yet, as ranges of the file, in order. A cached page may be
-    /// older than the write there, so these parts replace the bytes of any write-back.
+    /// Guards against a page that was read before the write. These are the parts of the write that no page read has
+    /// returned yet, as ranges of the file, in order. They replace the bytes of any write-back.
     pub(super) not_yet_read: Vec<Range<u64>>,
-    /// The parts of the write that the file still has, as far as the mount knows, in the same form. Once a page has
-    /// been read, a program may store newer bytes into it. So these parts replace only bytes that the kernel has
-    /// zeroed.
+    /// Guards against a page that the kernel has zeroed. These are the parts of the write that the file still has, as
+    /// far as the mount knows, as ranges in order. They replace only zeroed bytes of a write-back, because any other
+    /// byte may be a newer store by a program.
     pub(super) still_in_file: Vec<Range<u64>>,
 }
 
@@ -52,8 +52,10 @@ impl Completed {
         cut(&mut self.still_in_file, range);
     }
 
-    /// Apply a page read of this write's version or a later one, which has returned `bytes` from `offset` on. `pages`
-    /// is the range of the whole pages that it has filled, and begins at or after `offset`.
+    /// Update both lists of ranges after a page read. The read must have seen this write's version or a later one.
+    ///
+    /// The read has returned `bytes` from `offset` on. `pages` is the range of the whole pages that it has filled, and
+    /// begins at or after `offset`.
     pub(super) fn apply_page_read(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
         cut(&mut self.not_yet_read, pages);
 
