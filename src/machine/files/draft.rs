@@ -63,13 +63,10 @@ impl Draft {
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
-        // The draft must not miss a change of the old file's metadata, such as a `chmod` by another program. So
-        // `replace-if` is set before that metadata is read:
-        //
-        // 1. Setting `replace-if` makes a mount with write-behind send its queue. So the cluster now has the draft's
-        //    last write.
-        // 2. A change from before that write is in the metadata that this function reads below.
-        // 3. A change after that write makes the cluster refuse the rename.
+        // The draft must not miss a change of the old file's metadata, such as a `chmod` by another program. The
+        // cluster refuses the rename if the old file has changed after the draft's last write. An earlier change is in
+        // the metadata that is read below, provided that the cluster has that write by then. So `replace-if` is set
+        // first, which makes a mount with write-behind send its queued writes.
         set(&file, "keelfs.replace-if", &version.to_string())?;
 
         let info = info_of(old)?;

@@ -1,13 +1,10 @@
 //! The requests of a [`Remote`] that go to the node at one given address, and to no other.
 //!
-//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. By mistake,
-//! its addresses may lead to nodes of several clusters. The `Remote` then picks one cluster, and most requests here
-//! fail at the nodes of the others, because they use `only(address)`.
+//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Most
+//! requests here use `Remote::only`, which makes a client for one address.
 //!
-//! The request for the status is an exception, because it is how a subcommand finds out who runs at an address. For
-//! example, `keelfs doctor` compares the statuses to report that the addresses belong to several clusters. The request
-//! for the clock follows up on a status, and so must reach the same nodes. Both use `initial_client`, which accepts a
-//! node of any cluster, unless the `Remote` was created with the id of a cluster.
+//! By mistake, the user may give addresses of several clusters. The `Remote` then picks one cluster, and requests to
+//! the nodes of the others fail. Only the requests for the status and the clock still reach those nodes.
 
 use super::connection::Remote;
 use crate::fs::LogIndex;
@@ -31,12 +28,16 @@ impl Remote {
         }
     }
 
-    /// The status of the node at this address, which may belong to another cluster than the one that was picked.
+    /// The status of the node at this address, even if the node is not of the picked cluster. That lets `keelfs doctor`
+    /// report that the addresses belong to several clusters.
+    ///
+    /// `initial_client` accepts a node of any cluster, unless the `Remote` was created with the id of a cluster.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
         self.initial_client.status_of(address, deadline).await.map_err(|why| plain(&why))
     }
 
-    /// The clock of the node at this address, as the time since 1970.
+    /// The clock of the node at this address, as the time since 1970. This request follows up on a status, and so must
+    /// reach the same nodes as `status_of`.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
         self.initial_client.clock_of(address, deadline).await
     }

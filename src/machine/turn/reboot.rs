@@ -1,9 +1,12 @@
 //! `keelfs reboot`: reboots this machine in its turn.
 //!
+//! Machines take *turns* to stop their nodes, so that a majority keeps running. A machine holds the turn, or announces
+//! its shutdown, by a *notice*: a session in the cluster that the other machines can see.
+//!
 //! `systemctl reboot` only orders the reboot. logind may then delay the shutdown, for example by 30 s while
 //! unattended-upgrades finishes. Meanwhile the node looks ready, although nothing can keep it from stopping. So this
-//! process keeps the turn until the shutdown has begun, and has opened a notice of its own (see `systemd::shutdown`).
-//! Other machines wait for that notice as they wait for a turn, and it stays open until the node is down.
+//! process keeps the turn until `systemd::shutdown`, which runs when the shutdown begins, has opened its own notice.
+//! From then on, that notice keeps the other machines waiting until the node is down.
 
 use super::{cluster, open_notices};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
@@ -31,7 +34,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
             "systemd does not run this machine: run `keelfs status --wait`, and then reboot",
         ));
     }
-    // The shutdown ends the programs that use a mount, as this process would by a working directory there.
+    // The shutdown ends the programs that use a mount. A working directory in a mount would count as such a use.
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
     let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
         let why = format!("this machine has not got its turn, because {obstacle}. Nothing was changed");
@@ -61,7 +64,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     timeout(DELAY_MAX, wait_for_shutdown())
         .await
         .map_err(|_| ExitError::failed("the shutdown has not begun: see `systemd-inhibit --list`"))?;
-    // Unless the shutdown is seen to have a notice, the notices of this process stay until they expire.
+    // Close the notices of this process only once the shutdown has its own. Otherwise leave them to expire.
     if let Some(announcement) = announcement
         && timeout(MAJORITY_TIMEOUT_LONG, announcement.wait_until_repeated()).await.is_ok()
     {
@@ -81,8 +84,8 @@ async fn wait_for_shutdown() {
     }
 }
 
-/// A notice that this machine shuts down, opened before the shutdown does so itself. A turn shows only to machines that
-/// ask for one. This notice also makes `keelfs status --wait` wait, in all releases.
+/// An early notice that this machine shuts down, which this process opens before it orders the reboot. The turn holds
+/// back only machines that ask for a turn. This notice also holds back `keelfs status --wait`, in all releases.
 struct Announcement {
     node: NodeId,
     notice: Proxy,

@@ -9,9 +9,8 @@
 //! * Whether the mount is *settling*, as it is for a short time after its start or an outage. If a subject fails in
 //!   this time, the start or the outage counts as the cause.
 //!
-//! A subject is ended only when it could start again. So a check does nothing until a majority answers. It also ends
-//! nothing until the bind mounts are *back*: those that `/etc/fstab` makes from directories of the mount must show the
-//! new mount.
+//! A check ends a subject only when the subject could start again. That needs a majority, and the *bind mounts*, by
+//! which `/etc/fstab` shows directories of the mount at other paths. These are *back* once they show the new mount.
 
 use super::discovery::Discovery;
 use super::history_file::Histories;
@@ -27,8 +26,8 @@ use crate::proxy::since_boot;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long the loop waits until the bind mounts are back. `keelfs-remount.service` needs a few seconds to replace
-/// them.
+/// After this time, the bind mounts count as back even if they are not. `keelfs-remount.service` needs a few seconds to
+/// replace them.
 const BIND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest time for which a check may ask the cluster whether volumes were deleted.
@@ -81,8 +80,8 @@ impl Restarts<'_> {
         let (subjects, failure) = discovery.subjects();
         let (plan, histories) = self.decide(subjects, discovery.is_settling);
         self.has_acted = plan.iter().any(|(_, action)| action.starts_or_ends());
-        // The subjects may have ended because of a shutdown, a remount or an outage. In that case, drop the plan and
-        // the new histories.
+        // Before acting or changing a history, rule out that a shutdown, a remount or an outage has ended the subjects.
+        // In those cases, drop the plan and the new histories.
         if self.has_acted || histories != self.histories {
             match self.conditions() {
                 Conditions::Normal => {}
@@ -121,8 +120,8 @@ impl Restarts<'_> {
     /// Applies the rules to each subject. Returns the actions, and the new histories.
     fn decide(&self, mut subjects: Vec<Subject>, is_settling: bool) -> (Vec<(Subject, Action)>, Histories) {
         if !self.mount.is_mounted_at(&self.mount.path) {
-            // This mount was unmounted lazily. Its loop now handles only the subjects that the mount has fenced, and
-            // those that the loop has ended and must still start.
+            // This mount was unmounted lazily. Its loop now handles only the subjects that have lost a lock or changes,
+            // and those that the loop has ended and must still start.
             subjects.retain(|subject| {
                 matches!(subject.state, SubjectState::Faulty(Fault::Loss(Harm::LostLock | Harm::LostChanges)))
                     || self.histories.get(&subject.key) == Some(&History::Ended)
