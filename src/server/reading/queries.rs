@@ -1,6 +1,7 @@
 //! Answers to queries, and to the request for the free space.
 //!
-//! [`Reader::with_state`] gets a state that is fresh enough, and must know two things about a query:
+//! A node answers a query from its own state, once that state is fresh enough. [`Reader::with_state`] does the waiting.
+//! This file tells that function two things about each query:
 //!
 //! * Its *blockers*. A mount with write-behind queues changes of the inodes that are delegated to it. If such changes
 //!   could alter the answer, the delegation blocks the query, and must end first.
@@ -17,8 +18,9 @@ use std::time::Instant;
 impl Reader {
     /// Answer a query. The result also says whether a client may cache the answer.
     pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
-        // A lease cannot answer the query for `statfs`, which depends on all files. So do not ask for one: each change
-        // would then wait for this node.
+        // `with_state` would ask for a lease, which lets this node answer without the leader, but makes each change
+        // wait for this node. The query for `statfs` depends on all files, so a lease cannot answer it: do not ask for
+        // one. A query that accepts a stale answer (`Nearest`) never asks for a lease, and can take the usual path.
         if matches!(query, Query::Space { .. }) && options.freshness != Freshness::Nearest {
             self.must_be_data_node()?;
             let state = self.state(options.freshness, options.deadline).await?;
