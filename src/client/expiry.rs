@@ -2,6 +2,9 @@
 //!
 //! The cluster removes an expired file by itself. A client only sets the deadline with the command `SetExpiry`, and
 //! reads it from the computed attributes `user.keelfs.ttl` and `user.keelfs.expires`.
+//!
+//! A *folder for temporary files* is a directory with a `default-ttl` such as `1h inside`. A file that is created below
+//! the folder is a *temporary file*: it expires, unless it is moved out of the folder.
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -23,7 +26,7 @@ pub(crate) struct Expiring {
     pub seconds_left: u64,
     /// The deadline, in seconds since 1970.
     pub unix_seconds: u64,
-    /// The file is a *temporary file*: it has its expiry from being inside a folder for temporary files.
+    /// It is a temporary file: it has its expiry from being inside a folder for temporary files.
     pub is_inside: bool,
     /// It is a directory with entries, which outlasts its deadline until it is empty.
     pub waits_until_empty: bool,
