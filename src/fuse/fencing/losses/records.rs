@@ -21,10 +21,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The key of a remembered program. The program applies to all callers with this SID, or to only one of them.
+/// The callers for which a program is remembered.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum CallerKey {
+    /// The program was found through the process that has called `setsid`, so it is the same for the whole SID.
     AllThreads { sid: u32 },
+    /// That process has ended, so the program was found through this thread's own ancestors.
     OneThread { sid: u32, thread: u32 },
 }
 
@@ -45,6 +47,7 @@ pub struct Losses {
     pub(super) earlier: Mutex<Vec<ForeignMarker>>,
     /// The programs of recent callers.
     pub(super) programs: Mutex<Expiring<CallerKey, KnownProgram>>,
+    /// The present writers, each with its latest change. `record` has a copy of the writers without the changes.
     pub(super) queued: Mutex<QueuedWriters>,
     /// What the mount knows of the inodes in the kernel's cache.
     pub(super) inodes: Arc<KernelInodes>,

@@ -8,8 +8,10 @@ use crate::operations::call::Call;
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange};
 
-/// The id that the kernel assigns to no user. It stands in for a caller that has no id. It also replaces the id 0 in a
-/// write by a root who may not keep the file's set-ID bits, because the state machine lets the id 0 keep them.
+/// The id that the kernel assigns to no user. It stands in for a caller that has no id.
+///
+/// It has a second use. The state machine lets a write by root keep the file's set-ID bits. If the bits must be
+/// cleared, the mount therefore sends root's write with this id.
 pub const NOBODY: u32 = u32::MAX;
 
 impl Call {
