@@ -54,8 +54,8 @@ impl Log {
             // All older segments are sealed.
             sequence >= memory.active
         };
-        // The writer appends through an open descriptor, so a copy under the name of the active segment would lack the
-        // later records. A sealed segment gets no more records, so a copy is as good, and only its length is checked.
+        // Somebody may also have replaced the file by a copy. For the active segment that is a loss, because the writer
+        // keeps appending to the old file. A sealed segment gets no more records, so only its length is checked.
         let loss = if is_active {
             segment.loss()
         } else {
