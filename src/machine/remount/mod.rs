@@ -57,8 +57,8 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
         return remount(&mounts, local, NodeRestart::AfterUnmount, show_step).await;
     }
 
-    // `remount` checks after the wait for the turn. Check now too, so that the administrator learns of a mistake at
-    // once. The lock is released for the wait.
+    // The wait for the turn may be long. Check before it, so that the administrator learns of a mistake at once. The
+    // lock is released for the wait, after which the function `remount` locks and checks again.
     drop(lock_and_check(&mounts, local).await?);
     let permission = wait_for_turn(without_turn, show_step).await.map_err(with_nothing_changed)?;
     let restart = match permission {
@@ -67,9 +67,10 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
             NodeRestart::AfterUnmount
         }
         Some(_) => NodeRestart::Early,
+        // `--force` without a turn: the other nodes may not form a majority.
         None => NodeRestart::AfterUnmount,
     };
-    // The turn lasts for the whole remount, because the node may have to restart once more at the end.
+    // The turn lasts for the whole remount, because a node that has restarted early restarts again if it cannot mount.
     let remounted = remount(&mounts, local, restart, show_step).await;
     if let Some(permission) = permission {
         permission.release().await;
@@ -80,7 +81,7 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
 /// When the machine's node restarts, if there is one.
 #[derive(PartialEq, Eq)]
 enum NodeRestart {
-    /// While the users still run, if the mounts allow that.
+    /// While the users still run, provided that `Mounts::can_outlast_node`.
     Early,
     AfterUnmount,
 }
@@ -122,9 +123,8 @@ async fn remount(
         users::check(mounts)?;
     }
 
-    // No user has been stopped so far, so until here a signal may simply end this process. Later, that would leave the
-    // users stopped. A hangup is likely: the administrator's login may depend on a container that this command stops,
-    // such as a VPN.
+    // From here on, a signal must not simply end this process, because the users would stay stopped. A hangup is
+    // likely: the administrator's login may depend on a container that this command stops, such as a VPN.
     let mut interruption = Interruption::listen()?;
     let mut check_interruption = || {
         if interruption.has_arrived() {

@@ -82,7 +82,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     end_all(&Daemon::all(&Service::AnyMount), "mount");
 
     // Open the second notice before the first ones are closed. In a gap between them, the node would look ready, and
-    // another machine could get the turn to stop its own node.
+    // another machine could count on it and stop its own node.
     let node = StoppingNode::announce().await;
     join_all(notices.iter().map(Proxy::close)).await;
     if let Some(node) = node {
@@ -191,11 +191,11 @@ impl StoppingNode {
 
     /// Stops the node once no other machine needs it for a majority.
     ///
-    /// If a majority remains without this node, the node's notice must stay open until the node has ended, so that no
-    /// other node counts on it meanwhile. Closing the notice afterwards needs the network, including any VPN to the
-    /// other nodes, and systemd keeps those up only while this command runs. That is why this command stops the node,
-    /// and does not leave that to systemd.
+    /// This command stops the node itself, because the node's notice is closed afterwards. That needs the network,
+    /// including any VPN to the other nodes, and systemd keeps those up only while this command runs.
     async fn stop(self) {
+        // If a majority remains without this node, the notice stays open until the node has ended, so that no other
+        // node counts on this one meanwhile. Otherwise `wait_until_spare` closes the notice while a majority exists.
         let open_notice = match self.announced {
             Some((remote, notice)) => majority::wait_until_spare(&remote, notice).await,
             None => None,

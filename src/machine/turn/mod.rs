@@ -1,7 +1,7 @@
 //! Machines take turns to stop their nodes, so that an upgrade or a round of reboots never costs the majority.
 //!
 //! For example, Ansible upgrades three machines in the same second. Each sees two other ready nodes, and if all went
-//! on, the cluster would stand. So before keelfs stops a node on purpose, the machine waits for its *turn*: no other
+//! on, the cluster would halt. So before keelfs stops a node on purpose, the machine waits for its *turn*: no other
 //! machine has the turn, and a majority is ready without this machine's node.
 //!
 //! No node keeps track of turns. A machine that wants the turn opens a [`Notice::Turn`], which is a session. So the log
@@ -12,9 +12,11 @@
 //! 3. Ask the nodes. Give up unless a majority is ready without this node.
 //! 4. Stop the node, and close the notice only after that.
 //!
-//! Of two machines that try together, the one with the younger notice finds the older notice, or else finds the other
-//! node down. A machine that gives up closes its notice, and tries again later. If it kept the notice, it would block
-//! the machine whose node is not ready, and whose restart may be the remedy.
+//! If two machines try together, the one with the younger notice finds the older notice in step 2. If the other machine
+//! has closed its notice by then, step 3 shows whether that machine's node is down.
+//!
+//! A machine that gives up closes its notice, and tries again later. For example, machine 1 gives up because node 2 is
+//! not ready. A restart of node 2 may be the remedy, and an open notice of machine 1 would block that restart.
 //!
 //! `tests/models/turns.rs` shows that each of these rules is needed.
 //!
@@ -90,7 +92,7 @@ async fn try_once() -> Result<Permission, Obstacle> {
     let remote = cluster()?;
     let roster = remote.roster().await?;
     if let Some(exemption) = rule::exemption(&roster, node) {
-        // With one or two voters, a node that does not come back takes the cluster with it.
+        // With one or two voters, every majority needs this node. So the node may stop only if it could start again.
         if matches!(exemption, Exemption::AlwaysNeeded(_)) {
             rule::check_can_start(&remote.reports(&roster).await, node)?;
         }

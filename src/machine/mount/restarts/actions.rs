@@ -26,13 +26,14 @@ impl Restarts<'_> {
         // workload again meanwhile. So remember the workload as long as it has processes that began before the loop
         // ended it. Processes that began later are those of a new start.
         self.ended_workloads.retain(|workload, ended_at| workload.began().is_some_and(|began| began <= *ended_at));
-        let is_new = |subject: &Subject| {
+        let is_yet_to_end = |subject: &Subject| {
             subject.workload.as_ref().is_some_and(|workload| !self.ended_workloads.contains_key(workload))
         };
-        let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_new(subject)).collect();
+        let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_yet_to_end(subject)).collect();
 
-        // Save first that these containers need a start, because this process may be killed while it ends them. The
-        // other subjects need no such note: systemd restarts a unit, and another supervisor replaces its containers.
+        // Save first that the plain containers need a start, because this process may be killed while it ends them.
+        // Other subjects need no such note: systemd restarts a unit, and a supervisor such as Swarm or Kubernetes
+        // replaces its own containers.
         for (subject, _) in &due {
             if matches!(subject.key, SubjectKey::Container(..)) {
                 self.histories.insert(subject.key.clone(), History::Ended);
@@ -75,9 +76,9 @@ impl Restarts<'_> {
                 self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
             EndOutcome::Ended | EndOutcome::ByOwner => {
-                // The loop will start a container only if it has a restart policy. But before that start, a supervisor
-                // that keelfs does not know may delete the container, and create another one with the same name.
-                // `discovery` waits a limited time for such a successor, and so needs the name and the time of the end.
+                // A container with a restart policy now awaits its start. Meanwhile, a supervisor that keelfs does not
+                // know may replace the container by a new one with the same name. `discovery` waits a limited time for
+                // such a successor, and so needs the name and the time of the end.
                 if let Some(container) = &subject.container
                     && container.has_restart_policy
                 {

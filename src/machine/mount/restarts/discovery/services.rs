@@ -38,9 +38,8 @@ impl Discovery<'_> {
             }
 
             let state = self.state_of_unit(&unit, &key, has_any_failed)?;
-            // Starting a job also starts the units that it requires. So a job is not started if it has failed itself,
-            // or requires a job that has failed. A unit that is meant to keep running is started even if it requires
-            // such a job.
+            // The start of a job must not repeat a failed job. That may be this job itself, or one that it requires,
+            // because systemd starts the required units too. A unit that is meant to keep running has no such limit.
             if state == SubjectState::Failed && unit.is_job {
                 let failed = units::failed_with_required(&unit.name)?;
                 if failed.iter().any(|other| other.is_job) {
