@@ -39,13 +39,12 @@ pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
 /// Check a path that is removed or moved: it must end with the file's own name, and with a slash only if the file is a
 /// directory.
 pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
-    // `/app/.` does not end with the directory's own name, so the user is asked to write `/app`. The root has no name
-    // for which to ask, and is exempt from this check and the next.
+    // For `/app/.`, the user is asked to write `/app`. The root has no name, so this check and the next skip the root.
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
-    // The user may have typed a local path, which was then translated to `path`. That local path is an *alias* if its
-    // last name is not the file's name in the tree, but a mount point, or a link followed by a slash.
+    // An *alias* is a local path that ends with a mount point, or with a link and a slash. If `current` is a link to
+    // `v2`, then `/srv/shared/current/` becomes `/v2` in the tree, a directory that the user has not named.
     if path.spelling().is_alias && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
     }

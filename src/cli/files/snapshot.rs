@@ -20,8 +20,7 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The library's errors and warnings may advise an option of the restore. These are the names that they use for the
-/// options.
+/// The names of the restore's options on the command line. The library puts them into its errors and warnings.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
@@ -77,8 +76,8 @@ async fn check_restore_paths(
 ) -> ExitResult {
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     if let Some(to) = &args.to {
-        let way_out = "copy from the directory .snapshots with cp(1)";
-        Box::pin(resolve::check_target(remote, &args.path, path, to, way_out)).await?;
+        let advice = "copy from the directory .snapshots with cp(1)";
+        Box::pin(resolve::check_target(remote, &args.path, path, to, advice)).await?;
     }
     if !args.dry_run {
         let (given, target) = match (&args.to, elsewhere) {
@@ -230,11 +229,11 @@ async fn restore(
     if is_link {
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
-    let names = restore.count();
+    let name_count = restore.count();
     // A program that has a file open keeps the old file if the restore replaces or deletes it. This filter selects such
     // old files, so that `warn_of_users` can ask after the restore which mounts still use them.
     let deleted_files_filter = restore.deleted_files_filter.clone();
-    let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
+    let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": name_count });
     // `--missing` leaves some files out, such as the journals of existing databases. `mixed` says whether the names
     // that come back will stand beside files that were created or changed after the snapshot.
     if let Some(missing) = &restore.missing {
@@ -275,7 +274,7 @@ async fn restore(
         let to = for_stdout(to.as_bytes());
         let name = snapshot.name();
         if args.missing {
-            format!("{to}: missing names restored from {name}: {names}")
+            format!("{to}: missing names restored from {name}: {name_count}")
         } else {
             format!("{to} is restored from {name}")
         }

@@ -4,9 +4,8 @@
 //! backup of `/app`. `keelfs restore app.tar --replace` would delete the whole tree, and put the entries of `/app` into
 //! the root. That is refused, with the command that the user probably means.
 //!
-//! A backup records the path of the saved directory. That path begins at the root of the whole tree, even if the backup
-//! was made with a scoped certificate, and its bytes are escaped, as in `\xff`. The paths that are strings in this file
-//! are escaped in the same way.
+//! A backup records the path of the saved directory, with its bytes escaped, as in `\xff`. The paths that are strings
+//! in this file are escaped in the same way.
 
 use crate::archive::Start;
 use crate::backup::restore::bash_word;
@@ -31,8 +30,8 @@ pub async fn check(
     let Some(first_old_name) = old_names.first() else { return Ok(()) };
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
 
-    // With a scoped certificate, `path` begins at the certificate's directory. The backup's path begins at the root of
-    // the whole tree, so it is compared with `whole_target`, which begins there too.
+    // A client with a *scoped* certificate sees one directory as `/`, and `path` begins there. The path in a backup
+    // always begins at the root of the whole tree. So it is compared with `whole_target`, which begins there too.
     let whole_target = remote.whole_path(path);
     let saved = start.map(|start| saved_path(start, args));
     // The next two are set only if the saved directory was below the target. If a backup of `/srv/app` is restored into
