@@ -1,8 +1,8 @@
 //! Learns from the kernel's reads which writes its cached pages contain.
 //!
-//! A `write(2)` bypasses the kernel's page cache, so a cached page may lack the written bytes. If the kernel writes
-//! that page back, the old bytes would undo the write. So the mount remembers completed writes, and
-//! [copies their bytes into such a page](super).
+//! On this mount, a `write(2)` bypasses the kernel's page cache, so a cached page may lack the written bytes. If a
+//! program stores to that page through `mmap`, the kernel writes the whole page back, and its old bytes would undo the
+//! write. So the mount remembers completed writes, and [copies their bytes into such a page](super).
 //!
 //! That must stop once the page contains the write, or the copy would undo a program's later stores to the page. A
 //! *page read* is a request with which the kernel fills its page cache. If it returns version 42 of the file, the pages

@@ -9,8 +9,8 @@
 //! A discard matters most if the reply has a new mode, owner or link count, or a smaller size. No notification can put
 //! these values into the copy, so the kernel *needs* such a reply.
 //!
-//! The mount cannot see when a thread runs, so it assumes a time limit for each reply. It records no single replies,
-//! but only when all replies of one kind will have been processed.
+//! The mount cannot see when a thread runs, so it assumes a time limit for each reply. It does not record each
+//! reply. For each kind of reply, it keeps one time, by which all replies of that kind will have been processed.
 
 use crate::callers::UNKNOWN_THREAD;
 use std::time::{Duration, Instant};
@@ -35,12 +35,12 @@ pub struct Replies {
     /// The replies to writes, and all notifications but those in `revoking`. They make the kernel discard the other
     /// replies in flight, so the mount delays a reply that the kernel needs until they are processed.
     pub(super) invalidating: Unprocessed,
-    /// The notifications that end the caching of attributes. They too make the kernel discard the replies in flight.
-    /// The mount delays no reply for them. But if a reply overlaps one of them, the mount does not assume that the
-    /// kernel has accepted that reply.
+    /// The notifications that revoke the kernel's permission to cache the attributes. They too make the kernel discard
+    /// the replies in flight, but the mount delays no reply for them. It only stops assuming that the kernel has
+    /// accepted a reply that overlaps one of them.
     pub(super) revoking: Unprocessed,
-    /// The replies that the kernel needs. A reply in `invalidating` would make the kernel discard them, so the mount
-    /// sends such a reply only when the protected replies are processed.
+    /// The replies that the kernel needs. The mount protects them from a discard: it holds back the replies of the kind
+    /// `invalidating` until these replies are processed.
     pub protected: Unprocessed,
     /// The latest reply of a kind that the kernel never discards, such as the reply to `chmod`. The kernel locks the
     /// inode for such a request until the reply is processed, so no earlier reply of this kind is still in flight.
