@@ -10,10 +10,7 @@
 //! children, and it waits for them.
 //!
 //! The exception is a *daemon*, an orphan that has detached on purpose: the guard neither waits for it nor kills it. A
-//! daemon is recognized by its session id (*sid*, see setsid(2)), which differs from the guard's. But a process with
-//! another sid also becomes an orphan if a signal ends its parent, and has then not detached on purpose. So after a
-//! signal, the guard remembers (*keeps*) the sids of the command's processes, and an orphan with a kept sid is no
-//! daemon.
+//! daemon is recognized by its session id (*sid*, see setsid(2)), which differs from the guard's.
 //!
 //! | file | contents |
 //! |---|---|
@@ -49,9 +46,8 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for a signal, before the guard checks its processes again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. A
-/// signal may end the orphan's parent before the guard learns of that signal. The delay lets the guard catch up, and
-/// keep the orphan's sid, before the second search.
+/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. If a
+/// signal has ended the orphan's parent, the orphan is no daemon. The delay lets the guard learn of that signal.
 const DAEMON_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 // Exit codes, as shells use them.
@@ -130,7 +126,8 @@ impl Guard {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid.as_raw_pid() == self.first_process && self.exit_code.is_none() => {
                     self.exit_code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
-                    // If the first process was ended by force, its orphans have not detached on purpose.
+                    // If the first process was ended by force, its orphans have not detached on purpose, even if they
+                    // have another sid. Remember their sids, so that they do not count as daemons.
                     if self.exit_code.is_some_and(|code| code >= EXIT_ENDED_MIN) {
                         self.keep_sids();
                     }

@@ -1,5 +1,6 @@
-//! Ends and starts a *subject*: a container or service that uses the mount. A subject needs a restart when it has lost
-//! a lock or changes, or holds a dead mount. This module also words what `keelfs status` tells the subject's owner.
+//! Ends and starts a *subject*: a container or service that uses the mount. A subject needs a restart if it has lost a
+//! lock, if its writes were lost, or if it holds a *dead* mount, whose process has ended. This module also has the
+//! texts that `keelfs status` shows to the subject's owner.
 //!
 //! How a subject is restarted depends on who supervises the subject. systemd restarts a service. A plain container is
 //! stopped and started through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and

@@ -60,19 +60,20 @@ impl Discovery<'_> {
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
-        // A container whose engine has not answered is never ended, because only the engine knows the label by which
-        // the owner can forbid restarts. But a container may also be unlisted because it belongs to neither engine, as
-        // with Kubernetes. So an answer counts as missing only if a request has failed, or if the container's key names
-        // an engine.
+        // The owner can forbid restarts with a label, which only the engine knows. So a container must not be ended
+        // while the answer of its engine is missing. A container of neither engine, as with Kubernetes, is never
+        // listed, and may be ended all the same.
         let is_unlisted_container = container.is_none() && workload.unit().is_none();
-        let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
-        if is_unlisted_container && lacks_answer {
+        let has_request_failed = inventory.failure.is_some();
+        let belongs_to_engine = matches!(subject.key, SubjectKey::Container(..));
+        if is_unlisted_container && (has_request_failed || belongs_to_engine) {
             subject.may_end = false;
         }
         Some(subject)
     }
 
-    /// The directories of the live mount and its predecessors that this table has, sorted and separated by commas.
+    /// The directories of keelfs that are mounted in this table, sorted and separated by commas. A directory counts if
+    /// it is of the live mount, or of an earlier mount at the same path.
     fn volumes_in(&self, table: &MountTable) -> String {
         let MountTable(entries) = table;
         let mounts = entries.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
@@ -108,6 +109,7 @@ impl Discovery<'_> {
         table: &MountTable,
         search: &mut Search,
     ) -> Option<Fault> {
+        // The mount *fences* a process that has lost a lock or its writes: it refuses the changes of that process.
         if let Some(harm) = self.fenced.get(workload) {
             return Some(Fault::Loss(*harm));
         }
