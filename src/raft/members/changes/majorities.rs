@@ -1,12 +1,14 @@
 //! Refuses a change of the membership that would block the cluster, or leave old data on too few disks.
 //!
-//! Before it promotes, moves or removes a member, the leader checks the voters that the cluster would have afterwards:
+//! Before it promotes, moves or removes a member, the leader checks the voters that the cluster would have afterwards.
+//! A majority of them must respond, and be able to store entries. For example, if one of three voters is down, no other
+//! one may be removed: the two remaining voters could commit nothing.
 //!
-//! * A majority must respond, and be able to store entries. For example, if one of three voters is down, no other one
-//!   may be removed: the two remaining voters could commit nothing.
-//! * *Witnesses* vote, but free old *bodies*, which are the file data in log entries. So the *data nodes*, which keep
-//!   the bodies, must outnumber the witnesses, and a majority of the voters must have the bodies that witnesses have
-//!   freed, or be able to get them.
+//! The file data in a log entry is its *body*. A *data node* keeps the bodies. A *witness* votes too, but frees old
+//! bodies. So a cluster with witnesses needs two more checks:
+//!
+//! * The data nodes must outnumber the witnesses.
+//! * A majority of the voters must have the bodies that witnesses have freed, or be able to get them.
 //!
 //! In each check, the parameter `voters` is the future voters, whereas `self.voters` is the present ones. `what`
 //! describes the change for the text of a refusal, as in "removing node 3".
