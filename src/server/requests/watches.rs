@@ -57,8 +57,8 @@ impl Server {
     /// are none, wait for some, but only for half of the request's time, so that the empty response still reaches the
     /// client in time. A client that begins to watch has no `after`, and only gets the index at which to begin.
     ///
-    /// A mount names its own session as `except`, to leave out the events that its kernel has already reported. A
-    /// [`Gap`] says that `after` is older than the events that this node keeps, or does not exist yet.
+    /// A mount names its own session as `except`, to leave out its own changes: its kernel has already reported these
+    /// to programs. A [`Gap`] says that `after` is older than the events that this node keeps, or does not exist yet.
     pub(super) async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
@@ -66,12 +66,15 @@ impl Server {
         // Begin with a linearizable read of the applied index, for two reasons:
         //
         // * The read fails on a node that is cut off, so the watcher moves to another node.
-        // * A node that serves reads keeps its lease, and the leader tells a node with a lease of each commit at once.
-        //   So the events arrive sooner.
+        // * A node that serves reads keeps its read lease. The leader tells a node with a lease of each commit at once,
+        //   so the events arrive sooner.
+        //
+        // A read returns a value and its *dependencies*: the objects whose change would outdate the value.
         let applied_index = |state: &Arc<State>| {
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after {
-                // This index is new enough, because the watcher waits for the later entries anyway.
+                // This index is new enough, because the watcher waits for the later entries anyway. Without
+                // dependencies, a node with a lease answers at once.
                 no_dependencies()
             } else {
                 // The index must cover all completed changes, or a valid `after` could seem to lie in the future. With
