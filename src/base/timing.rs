@@ -3,6 +3,9 @@
 //! These durations depend on each other. For example, a lease for reads must end before another leader can be elected,
 //! or its holder could give stale answers. After each group, assertions check such relations at compile time.
 //!
+//! Files and sessions expire by the *cluster time*, a monotonic time that the leader puts into each log entry. A *tick*
+//! is an entry that only advances that time.
+//!
 //! Deliberately absent: pauses, poll intervals and timeouts on which nothing else depends, which stand beside their
 //! code, and the lifetimes that users choose, which are [limits](crate::limits).
 //!
@@ -115,7 +118,8 @@ const _: () = assert!(ELECTION_NS + LEAVE_NS < ns(OUTAGE_TIME));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT_LONG));
 
-// Leases for reads
+// Leases for reads. The leader grants leases to nodes, and a node grants leases to its mounts. The holder of a lease
+// may answer reads from its own state or cache, because a change becomes visible only after all holders know of it.
 
 /// How long the lease of a node or a mount lasts. If the holder of a lease dies, changes wait for up to this time.
 pub const LEASE_TIME: Duration = Duration::from_millis(450);
@@ -205,14 +209,12 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
 // Even the slowest renewal arrives before the session expires, or before an idle mount counts as silent.
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
 const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
-// A live idle mount can renew its session before the leader ends it:
+// A live idle mount can renew its session before the leader ends it. The courtesy has three parts for that:
 //
-// 1. When an idle mount falls silent, the cluster may stay idle for `IDLE_SILENCE_MAX`. It commits so seldom then that
-//    this time looks like a break.
-// 2. So before it ends the session, the leader requires commits without a break only for the rest of the courtesy,
-//    `COURTESY_NS - IDLE_SILENCE_MAX`.
-// 3. A live idle mount renews within `IDLE_SILENCE_MAX`. The rest of the courtesy is longer than that, by more than a
-//    session's lifetime.
+// 1. `IDLE_SILENCE_MAX`, in which the cluster may still be idle. Its rare commits look like a break, so the leader
+//    requires commits without a break only for the rest of the courtesy.
+// 2. `IDLE_SILENCE_MAX` again, within which a live idle mount renews its session.
+// 3. A margin of more than a session's lifetime.
 const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing: a program that has lost a lock, or was killed, must make no later changes
@@ -241,7 +243,8 @@ const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
 // A mount notices that a holder's program was killed well within the last sixth, before another client gets the lock.
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);
-// `keelfs lock` kills its program within the fifth sixth, and so only after it has asked the program to stop.
+// `keelfs lock` first asks its program to stop, and kills it only later. A sixth lies between the request and the
+// deadline, so the kill must come less than a sixth before the deadline.
 const _: () = assert!(ns(LOCK_KILL_AHEAD) < LOCK_SIXTH_NS_MIN);
 
 // Delegations for write-behind. A *holder* is a mount that has a delegation. It changes the delegated inodes in its
