@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Ino, LogIndex, Refusal, RenameMode};
 
-/// As the version in `user.keelfs.replace-if`, this demands that the new name is free.
+/// The version that a conditional rename expects if the new name must be free. See `check_replace_if`.
 const NO_FILE: LogIndex = LogIndex(0);
 
 impl State {
