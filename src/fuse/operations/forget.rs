@@ -6,19 +6,6 @@
 //! (since Linux 6.18). The kernel keeps the inodes that are in use, and sends `forget` for the others.
 //!
 //! Each inode that the kernel knows also takes memory of this process. So above a limit, all inodes are pruned.
-//!
-//! A prune does not drop a directory in which the kernel still has a cached name, even of a file that does not exist.
-//! So the mount records the names that the kernel looks up in each directory. Before it prunes a removed directory, it
-//! drops those names with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that notification has a risk:
-//!
-//! 1. A program holds the kernel's lock of the directory, and waits for a reply of the mount.
-//! 2. The thread that sends the notification waits in the kernel for that lock, where no signal can interrupt it.
-//! 3. The mount is killed before it has replied. Now only the close of the FUSE device can end the program's request,
-//!    but the waiting thread keeps the device open. The program and the thread hang for ever.
-//!
-//! Hardly any program uses a removed directory, so the mount accepts the risk there, and only there. On kernels before
-//! 6.18, that notification could be a substitute for prunes, but it would then also hit directories that are in use. So
-//! the mount does not use it for that.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;
@@ -40,7 +27,7 @@ enum Prune {
 }
 
 /// Start the thread that prunes inodes until the mount has `ended`. This needs a thread of its own, because
-/// `FUSE_NOTIFY_INVAL_ENTRY` may block until the mount has served another request.
+/// `prune_orphans` also sends `FUSE_NOTIFY_INVAL_ENTRY`, which may block until the mount has served another request.
 ///
 /// `notifier` is fuser's, and sends only that notification. Prunes are sent by the mount's own notifier.
 pub fn start(
@@ -74,10 +61,22 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
 }
 
 /// Prune the orphans that no process has open. The kernel would keep the open ones anyway.
+///
+/// A prune does not drop a directory in which the kernel still has a cached name, even of a file that does not exist.
+/// So the mount records the names that the kernel looks up in each directory. This function first drops those names,
+/// with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that notification can cause a deadlock:
+///
+/// 1. A program holds the kernel's lock of the directory, and waits for a reply of the mount.
+/// 2. The thread that sends the notification waits in the kernel for that lock, where no signal can interrupt it.
+/// 3. The mount is killed before it has replied. Now only the close of the FUSE device can end the program's request,
+///    but the waiting thread keeps the device open. The program and the thread hang for ever.
+///
+/// Hardly any program uses a removed directory, so the mount accepts the risk there, and only there. That is why the
+/// notification does not replace prunes on kernels before 6.18: it would also hit directories that are in use.
 fn prune_orphans(mounted: &Mounted, notifier: &fuser::Notifier, orphans: Vec<Ino>) {
     let unopened = mounted.files.handles().not_open(orphans);
-    // First drop the names in each orphan that is a directory; for any other orphan, `take_names` returns nothing. The
-    // kernel may know one directory under several FUSE node ids, and caches names under each id.
+    // For an orphan that is no directory, `take_names` returns nothing. The kernel may know one directory under several
+    // FUSE node ids, and caches names under each id.
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {
             for node in mounted.kernel.directory_nodes().ids(*directory) {

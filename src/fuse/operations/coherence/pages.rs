@@ -1,14 +1,11 @@
 //! Two operations on the kernel's page cache: a read of pages that reaches the end of the file, and a forced
 //! write-back.
 //!
-//! If the reply to a read of pages is *short*, with fewer bytes than requested, the kernel lowers the file's size to
-//! where the reply ends. That has a side effect. The kernel keeps a [*copy*](super) of each inode's attributes, and
-//! *discards* the attributes in a reply if anything has updated the copy since the request began. So a short read can
-//! make the kernel discard other replies.
+//! The kernel keeps a [*copy*](super) of each inode's attributes. If the reply to a read of pages is *short*, with
+//! fewer bytes than requested, the kernel lowers the size in that copy to where the reply ends.
 //!
-//! A *write-back* brings the mount what programs have stored through mappings. The mount forces one by a
-//! *notification*, a message without a request, that tells the kernel to drop the file's pages. Only the holder of the
-//! inode's *update lock* sends such notifications.
+//! In a *write-back*, the kernel sends the mount what programs have stored through mappings. The mount forces one by
+//! telling the kernel to drop the file's pages.
 
 use super::update::PAGE_READS_TIME;
 use crate::kernel_cache::times::PROCESS_TIME;
@@ -31,12 +28,13 @@ impl Call {
     pub async fn prepare_short_read_reply(&self, ino: Ino, offset: u64, head: &Head) -> SizeAtRead {
         // A read that begins beyond the end gives the kernel a wrong size. Suppose that the kernel has the size 20,000,
         // but the file has shrunk to 100 bytes, and this read begins at 8192. The reply is empty, so the kernel lowers
-        // its size to 8192, and then discards the unprocessed replies, which have the real size. So let such replies go
-        // first, with one wait for each kind:
+        // its size to 8192.
+        //
+        // Other replies may be on their way with the real size. But the kernel discards the attributes in a reply if
+        // its copy has been updated since the request began. So let those replies go first, with a wait for each kind:
         //
         // 1. Replies with attributes that are already sent. Their threads process them within `PROCESS_TIME`.
-        // 2. Replies that must not be discarded, because no notification could bring their value, such as a new mode.
-        //    The mount calls these replies *protected*.
+        // 2. *Protected* replies, which bring a value that the mount cannot give the kernel otherwise, such as a mode.
         // 3. Replies to reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
@@ -52,8 +50,9 @@ impl Call {
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        // Take the update lock before checking whether the file has pages. Otherwise this could find none while the
-        // lock's holder, which has already recorded them as dropped, still waits for the kernel to write them back.
+        // Only the holder of the inode's *update lock* tells the kernel to drop pages. Take that lock before checking
+        // whether the file has pages: another holder may have recorded them as dropped, and still wait for the kernel
+        // to write them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
         // Drop all pages, from the offset 0 on. The kernel writes dirty pages back before it drops them.
         let update = self.inodes().and_then(ino, |inode| {
