@@ -79,8 +79,8 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // Leave out a replaced mount that the machine's table still has at another path, as through a bind mount. Otherwise
-    // nearly every process would be reported as its user, because nearly all have that table.
+    // A replaced mount may still be mounted at another path of the machine, as through a bind mount. Nearly every
+    // process sees it there, and would be reported as its user. So leave such a mount out.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
@@ -140,18 +140,17 @@ impl Search {
     /// entry only *mirrors* the machine's entry, and is no volume.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
-        // The places at which the process `pid` sees the mount that the searching process serves.
-        let entries_of_own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
+        let own_mounts: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
             // Skip living mounts early, because the comparisons below are slow with hundreds of bind mounts.
             if self.living.contains(&mount.device) {
                 continue;
             }
-            // `is_dead` sends its request to `mount.link`, a path through `/proc/PID/root`. If that path passes through
-            // one of `entries_of_own`, its lookup would make the searching process wait for itself.
+            // `is_dead` looks up the path `mount.link`. That path must not lead through the mount that the searching
+            // process serves (`self.own`), or this process would wait for an answer from itself.
             let lies_strictly_below = |own: &DeviceUse| mount.link.starts_with(&own.link) && mount.link != own.link;
-            let is_behind_own = entries_of_own.iter().any(|own| lies_strictly_below(own));
-            if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
+            let is_below_own = own_mounts.iter().any(|own| lies_strictly_below(own));
+            if !is_below_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
                 return true;
             }
         }

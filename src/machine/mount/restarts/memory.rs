@@ -49,11 +49,13 @@ pub(super) struct Restarts<'a> {
     pub(super) pending_starts: BTreeMap<SubjectKey, PendingStart>,
     /// The devices of the earlier mounts at this path whose process has ended.
     pub(super) dead_devices: BTreeSet<Device>,
-    /// When the settling time last began: at the majority's first answer after the start or an outage, or at the death
-    /// of an earlier mount. There is no such time while the loop still waits for that answer.
+    /// When the settling time last began. After the mount's start or an outage, this is `None` until a majority
+    /// answers. The time also begins anew when the loop finds that an earlier mount has died.
     pub(super) settling_began: Option<Instant>,
-    /// `/etc/fstab` may bind directories of the mount to other paths. This is when those bind mounts showed the new
-    /// mount, or when the wait for them ended, as time since the boot. `None`: the wait has not ended yet.
+    /// When the mount became ready for containers, as time since the boot. `None`: it is not ready yet.
+    ///
+    /// `/etc/fstab` may bind directories of the mount to other paths, which subjects may need. So a new mount is ready
+    /// only when those bind mounts show it too, or the wait for that has timed out.
     pub(super) binds_back_at: Option<Duration>,
     /// The last check has ended or started something.
     pub(super) has_acted: bool,
@@ -83,7 +85,7 @@ impl Restarts<'_> {
         self.settling_began.is_none()
     }
 
-    /// Whether the mount is new, or has just had an outage.
+    /// Whether the mount is not yet ready for containers, or its settling time is not over.
     pub(super) fn is_settling(&self) -> bool {
         self.binds_back_at.is_none() || self.settling_began.is_none_or(|began| began.elapsed() < SETTLING_TIME)
     }
