@@ -30,11 +30,11 @@ pub struct Delegation {
     pub(super) valid_until: Duration,
     /// An estimate of the leader's wall clock, from which queued changes get their times.
     pub(super) clock: LeaderClock,
-    /// The upper limit for the times that are taken from `clock`. It keeps them from getting more than
-    /// `CLOCK_AHEAD_NS_MAX` ahead of the leader's real clock.
+    /// The latest time that is taken from `clock`, because that estimate may run ahead of the leader's real clock.
     ///
     /// The cluster moves its wall time forward to the time of each queued change, so that later changes get later
-    /// times. It would not follow a time that is further ahead, and before format 13 it would refuse the change.
+    /// times. But it goes only up to `CLOCK_AHEAD_NS_MAX` ahead of the leader's clock. Before format 13, the cluster
+    /// even refuses a change that is further ahead.
     pub(super) time_max: Timestamp,
 }
 
