@@ -21,11 +21,11 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
 
-/// For [`Server::with_state`], if it is not known on which objects the value depends. The node's lease does not cover
-/// such a value, so for a linearizable one, the node must first get a read index from the leader.
+/// Tells [`Server::with_state`] that it is unknown on which inodes and names a value depends. The node's lease does not
+/// cover such a value. So a linearizable read of it must first get a read index from the leader.
 pub(crate) const UNKNOWN_DEPENDENCIES: Option<Vec<Object>> = None;
 
-/// For [`Server::with_state`], if no delegation can affect the value.
+/// Tells [`Server::with_state`] that no write-behind can affect a value, so that no delegation has to end first.
 pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
     Vec::new()
 }
@@ -43,7 +43,7 @@ impl Server {
         blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
-        // `holder` would name a session whose own delegation is no blocker. No session has the number 0.
+        // The delegation of the session `holder` does not block the read. 0 stands for no session.
         let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
         let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, value).await
