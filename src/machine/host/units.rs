@@ -52,8 +52,7 @@ impl Unit {
     /// Whether a restart could repeat work that is under way.
     ///
     /// A job with `RemainAfterExit=yes` stays active after its command has ended. Such a job is finished, and may be
-    /// repeated: its active state stands for something that the command has set up, and that should be set up again
-    /// when a unit that the job requires is restarted.
+    /// repeated. Its command has set something up, and should do so again after the restart of a required unit.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }

@@ -41,10 +41,9 @@ pub async fn supervise(
     let mut was_lost = false;
     loop {
         if let Some(code) = job.poll_exit_code() {
-            // If this process was suspended beyond the deadline, the timers of step 3 have fired, and the guard has
-            // killed the command. Normally its own timer has then killed this process too. But the kernel drops that
-            // `SIGKILL` if this process is process 1 of a pid namespace, as in a container. The process then resumes
-            // here, and must report the lock as lost.
+            // This process may have been suspended beyond the deadline. Step 3 has then killed the command, and
+            // normally this process too. But process 1 of a pid namespace, as in a container, survives the timer's
+            // `SIGKILL`. It resumes here, and must report the lock as lost.
             was_lost |= since_boot() >= deadline;
             // A command that has failed or was interrupted may have abandoned changes that are still in flight. These
             // must not take effect when another process has the lock, so the cluster is told to refuse them.

@@ -92,7 +92,7 @@ impl Machine {
     }
 
     /// Applies the flags. A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client
-    /// yet. The exception is the mount options for containers, such as `restart`, which a later setup may add too.
+    /// yet.
     fn take_flags(&mut self, choices: &Choices, is_new: bool) -> ExitResult {
         if let Some(data) = absolute("--data", &choices.data)?
             && data != self.data
@@ -109,11 +109,9 @@ impl Machine {
             self.mount = Some(mount);
         }
 
-        // `-o` has one of three effects:
-        // * It names only options that are set already: nothing changes.
-        // * On a machine that is set up already, it also names missing options for containers. These are *addable*:
-        //   `add_container_options` appends them to the list.
-        // * It names any other option: `-o` replaces the whole list. Only a new machine with an empty list allows that.
+        // If `-o` names an option that is not set yet, `-o` replaces the whole list. Only a new machine with an empty
+        // list allows that. But a machine that is set up already may still get the options for containers, such as
+        // `restart`. These are *addable*: they replace nothing, and `add_container_options` appends them to the list.
         let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
         let is_set_or_addable = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
         let replaces_options = !choices.options.iter().all(is_set_or_addable);

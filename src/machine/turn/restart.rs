@@ -1,10 +1,12 @@
-//! Restarts the node in this machine's turn. The package's script `postinst` does that after an upgrade.
+//! Restarts the node after an upgrade, for the package's script `postinst`.
 //!
-//! The machine keeps the turn until its node is ready again. So with five nodes too, the next node stops only after
-//! this one is back. If this node does not come back, the turn ends, and the others go on as beside any dead node.
+//! Several machines may be upgraded at once. So that the cluster keeps its majority, they take *turns*: a machine waits
+//! for its turn, restarts its node, and keeps the turn until the node is ready again. So the nodes restart one by one,
+//! even in a cluster of five, which could spare two. If the node does not come back, the turn ends anyway, and the
+//! other machines treat the node like any dead one.
 //!
-//! The program of the new package does the waiting, and needs nothing new from the nodes. So the turns also work
-//! while all nodes run an earlier release.
+//! This code runs in the newly installed program, and needs no new feature of the nodes. So the turns also work while
+//! all nodes run an earlier release.
 
 use super::{Exemption, Permission, cluster};
 use crate::machine::console::warn;

@@ -13,9 +13,7 @@
 //! signal ends the first process, the guard stores the sids of the command's processes in `kept_sids`. An orphan with
 //! such a *kept* sid does not become a daemon.
 //!
-//! The signal may end the script before the guard learns of that signal, and so before the sids are kept. Therefore an
-//! orphan does not become a daemon at once. The guard searches once a second, and *confirms* an orphan as a daemon only
-//! when two searches in a row have found it.
+//! The guard searches for daemons once a second. An orphan that looks like a daemon is at first only a *candidate*.
 
 use super::state::Guard;
 use crate::machine::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};
@@ -39,24 +37,25 @@ impl Guard {
         self.kept_sids = self.command_processes().iter().map(|process| process.sid).collect();
     }
 
-    /// The processes for which the guard waits: all its descendants, with two exceptions. The descendants of an
-    /// excepted process are left out too.
-    ///
-    /// * A confirmed daemon.
-    /// * An orphan in another process session that is not confirmed yet, unless its sid is kept or the lock is lost.
+    /// The processes for which the guard waits: those of the command, except the orphans that look like daemons. The
+    /// descendants of such an orphan are left out too.
     pub(super) fn awaited(&self) -> Vec<Process> {
         descendants(|pid| {
             let sid = sid_of(pid);
-            let cannot_be_daemon =
-                self.is_lost || pid == self.first_process || sid == own_sid() || self.kept_sids.contains(&sid);
-            // A process in another session whose parent still runs has not detached, so it passes this test. If that
-            // parent is not awaited, `descendants` leaves out the process together with the parent.
+            let has_sid_of_command = sid == own_sid() || self.kept_sids.contains(&sid);
+            // Once the lock is lost, no orphan becomes a daemon.
+            let cannot_be_daemon = self.is_lost || pid == self.first_process || has_sid_of_command;
+            // A process whose parent still runs has not detached, even if it is in another process session.
             let is_no_orphan = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
             !self.daemon_sids.contains(&sid) && (cannot_be_daemon || is_no_orphan())
         })
     }
 
-    /// Finds the process sessions without an awaited process. Those that are found twice in a row belong to daemons.
+    /// One search for daemons. A process session in which the guard awaits no process is a candidate. A candidate that
+    /// two searches in a row have found is a daemon.
+    ///
+    /// One search is not enough, because a signal may end a script before the guard learns of that signal. The script's
+    /// program is then an orphan whose sid is not kept yet.
     pub(super) fn find_daemons(&mut self) {
         // If the first process is the guard's only child, there is no orphan. That saves reading all of `/proc`.
         let children = std::fs::read_to_string("/proc/thread-self/children");

@@ -4,8 +4,7 @@
 //! attempt follows.
 //!
 //! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
-//! mount yet. Most mounts appear in the kernel only when the cluster has responded. The exception is a mount *beside a
-//! node*, which `keelfs serve --mount` starts with the flag `at_once`: it appears first, and programs wait for it.
+//! mount yet.
 
 use super::request::MountRequest;
 use super::retries::{FailedAttempt, Retries};
@@ -91,12 +90,14 @@ impl Cluster<'_> {
         }
     }
 
-    /// The tree for a mount of the root beside a node, without any response of the cluster. `None` for other mounts.
+    /// The tree to serve although the cluster has not responded. `None`: this mount must keep waiting.
     ///
-    /// Such a mount is in the kernel already. While it is not served, programs wait in the kernel, where the option
-    /// `timeout=` does not apply. So it should be served even without a majority. Serving needs the id of the cluster,
-    /// which the node has passed as an argument, and the inode number of the mounted directory. Only for the root is
-    /// that number known without a lookup.
+    /// Most mounts appear in the kernel only when the cluster has responded. But `keelfs serve --mount` starts its
+    /// mount with the flag `at_once`, and that mount appears first. Until it is served, programs wait in the kernel,
+    /// where the option `timeout=` does not apply. So it should be served even without a majority.
+    ///
+    /// Serving needs the id of the cluster, which the node has passed as an argument. It also needs the inode number of
+    /// the mounted directory. Only for the root is that number known without a lookup.
     async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
@@ -129,15 +130,15 @@ impl Cluster<'_> {
         Ok(self.find_tree(remote).await?)
     }
 
-    /// Finds the directory to mount. The root needs no lookup. But so far, only one node is known to respond, and the
-    /// cluster may be unable to answer reads. So if another process waits to use the mount, the root is looked up too,
-    /// as a test.
+    /// Finds the directory to mount.
     async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
         let proxy = self.proxy(&remote);
         let cluster = remote.cluster().await?;
         // With `at_once`, the mount is in the kernel already, where programs may be waiting for it.
         let is_awaited = self.request.parent_waits || self.request.at_once;
+        // The root needs no lookup. But for an awaited mount, the lookup also tests that the cluster answers reads. So
+        // far, only one node is known to respond.
         if path == "/" && !is_awaited {
             return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });
         }
