@@ -4,24 +4,17 @@
 //! [`SESSION_TTL_NS`], unless the session has a lifetime of its own, chosen by its client or set by its delegation. The
 //! end of a session releases its locks, so a live client must not lose its session.
 //!
-//! Decision: a session ends only if its client could have renewed it. A passed deadline does not prove that:
+//! Decision: a session ends only if its client could have renewed it. A passed deadline does not prove that. Deadlines
+//! are in *cluster time*, which the leader stamps on each command. That time may run on during a *break*: a period in
+//! which nothing is committed, and so no renewal either. It also jumps forward after a downtime of the whole cluster,
+//! which [`Commits`] treats like a break.
 //!
-//! * During a *break*, a time without commits, no renewal is committed either. But the leader's cluster time may
-//!   continue, and pass all deadlines.
-//! * After a *downtime* of the whole cluster, cluster time jumps forward (`raft::members::downtime`), and may pass all
-//!   deadlines at once. [`Commits`] treats the jump like a break, and prolongs that break so that each client has the
-//!   default lifetime to return.
-//!
-//! So before it ends a session, the leader requires *steady* commits: entries must have been committed without a break
-//! for [`ALL_RENEWED_TIME`], or for the session's own lifetime if it has one. Cost: after a break, the locks of a dead
-//! mount are held for that much longer.
+//! So the leader also requires *steady* commits: entries must have been committed without a break for long enough that
+//! a live client has renewed. Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
 //! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
 //! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is
 //! cut off for two minutes still has its locks afterwards, if nobody has waited for them.
-//!
-//! Courtesy costs disk space: a deleted file keeps its space until every mount has reported that it does not use the
-//! file, and a silent mount reports nothing. So on full disks, only idle mounts get courtesy.
 //!
 //! A mount is *idle* while its session holds nothing, such as a lock or a delegation. An idle mount renews its session
 //! only once in [`IDLE_RENEWAL_INTERVAL`]. That is longer than the default lifetime, so between two renewals the
@@ -62,9 +55,11 @@ impl SessionCheck<'_> {
 
     /// Whether this is the session of a mount that nobody waits for, and the disks allow courtesy.
     fn has_courtesy(&self, session: SessionId, renewed: ClusterTime) -> bool {
-        // An idle mount needs its courtesy even on full disks, because it is often past its deadline although it lives.
-        // For the same reason, a mount that has just stopped being idle keeps the courtesy for one more lifetime, in
-        // which it can renew its session.
+        // Courtesy costs disk space: a deleted file keeps its space until every mount has reported that it does not use
+        // the file, and a silent mount reports nothing. So on full disks, a mount gets no courtesy.
+        //
+        // The exception is an idle mount, which is often past its deadline although it lives. When the mount stops
+        // being idle, the exception lasts for one more lifetime, in which the mount can renew its session.
         let lifetime = Duration::from_nanos(SESSION_TTL_NS);
         let last_seen_idle = self.idle.idle_until(session, renewed);
         let was_just_idle = last_seen_idle.is_some_and(|seen_at| self.now < seen_at + lifetime);
@@ -84,9 +79,9 @@ impl SessionCheck<'_> {
 
         // An idle mount may have been cut off just before its next renewal was due. Its courtesy begins only then.
         let silence_needed = courtesy + IDLE_RENEWAL_INTERVAL;
-        // While all mounts are idle, the cluster may commit nothing although renewals are possible, and that looks like
-        // a break. The leader counts a silent mount as idle for up to `IDLE_SILENCE_MAX`, and then ticks every second
-        // again. So the steady commits may begin that much after the last renewal, and that time is deducted.
+        // While all mounts are idle, the cluster seldom commits. That looks like a break, although renewals are
+        // possible. Once this mount has been silent for `IDLE_SILENCE_MAX`, the leader proposes an entry each second
+        // again. The steady commits may begin only then, so that time is deducted.
         let steady_time_needed = courtesy - IDLE_SILENCE_MAX;
         silence >= silence_needed && self.commits.are_steady_for(steady_time_needed, self.now)
     }
