@@ -11,8 +11,9 @@
 //! earlier one.
 //!
 //! Of a file with holes, an archive stores only some ranges, its *parts*, and a *map* with the offset and the length of
-//! each part. A backup extends the parts to whole blocks, so they may include zeros from holes. The reader drops these
-//! zeros, so that the restored file has exactly the same holes.
+//! each part. A backup extends the parts to whole blocks: it stores the data at 600..700 as the part 512..1024. So a
+//! part may include zeros from holes, and a record lists the exact ranges of data. The reader drops the zeros outside
+//! of these ranges, so that the restored file has exactly the same holes.
 //!
 //! Invariants:
 //!
@@ -224,9 +225,8 @@ impl Reader {
 
     /// Remember those records of a global header that apply to the later members.
     fn apply_globals(&mut self, records: &[u8]) -> Result<()> {
-        // An `End` among these records proves that this is a backup with a damaged start, because the end of a
-        // recognized backup goes to `verify_checksum` instead. Without this test, such a backup would pass as the
-        // archive of another program, and its checksum would go unchecked.
+        // A backup with a damaged start looks like the archive of another program, so its checksum would go unchecked.
+        // Its `End` gives it away here. The `End` of a recognized backup goes to `verify_checksum` instead.
         if comment::<End>(records, END)?.is_some() {
             return Err(DAMAGED.into());
         }
