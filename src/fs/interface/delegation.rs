@@ -9,7 +9,7 @@ use super::types::{Ino, LogIndex, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The first format of the state that has delegations.
+/// The first *format*, or version of the replicated state, that has delegations.
 pub const DELEGATIONS_FORMAT: u32 = 9;
 /// The first format with *courtesy*: a silent holder keeps its delegation as long as no other client needs the inodes.
 /// From this format on, the cluster also records each delegation that ends without being returned.
@@ -31,10 +31,10 @@ pub struct Grant {
     pub within: Option<Ino>,
 }
 
-/// What must end before a request can be executed, and the reason.
+/// Says that a request cannot be executed until a delegation has ended, and why.
 ///
-/// That is usually a delegation. But a silent mount also keeps its locks by courtesy (see `COURTESY_FORMAT`). A request
-/// for such a lock is blocked in the same way, and the recall then ends the courtesy for that mount's session.
+/// A request for a lock can be blocked in the same way. A silent mount keeps its locks by courtesy too, as long as no
+/// other client needs them (see `COURTESY_FORMAT`). The recall then ends the courtesy for that mount's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// Identifies what is recalled, by the index of the entry with which it began: the first grant of a delegation, or
