@@ -1,8 +1,11 @@
 //! How a *front end*, such as a mount, turns the cache on, and keeps its own caches consistent with it.
 //!
-//! While the proxy has a lease, its node tells it which *objects* (inodes and names) each change touches, and the
-//! change waits until the proxy has confirmed that *invalidation*. A mount passes answers on to the kernel, which
-//! caches them too. So the front end must take part in each invalidation, through the callbacks that are set here.
+//! The proxy may answer queries from its cache while it has a *lease*, a right that its node grants for a short time.
+//! During the lease, the node tells the proxy which *objects* (inodes and names) each change touches. The change waits
+//! until the proxy has confirmed that *invalidation*.
+//!
+//! A mount passes answers on to the kernel, which caches them too. So the front end must take part in each
+//! invalidation, through the callbacks that are set here.
 
 use crate::client::cache::Cache;
 use crate::{CacheGuard, Delay, OnDrop, Proxy};
@@ -64,10 +67,12 @@ impl Proxy {
         Some(self.shared.cache.get()?.block_invalidations())
     }
 
-    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. With write-behind, the inode may be delegated
-    /// to this client, which then has the current attributes outside the cache. The guard gets a copy of those, so that
-    /// it can check the answer. `None`: the kernel must not cache the attributes, for example because the proxy has no
-    /// cache, or the delegation of the inode is ending.
+    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode. `None`: the kernel must not cache them, for
+    /// example because the proxy has no cache.
+    ///
+    /// With write-behind, the inode may be *delegated* to this client, which then changes it in memory, outside the
+    /// cache. The guard gets a copy of the attributes from there, to check that the answer for the kernel is still
+    /// current. While the delegation is ending, the result is `None`.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         match self.behind.get() {
             Some(behind) => behind.hold_attributes(ino),
