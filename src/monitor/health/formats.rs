@@ -39,6 +39,7 @@ pub fn problem(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
     // The newest format that the release of any node supports.
     let supported = reports.iter().filter_map(|report| report.format_supported).max()?;
+    // Nodes may be behind, so believe the node that has applied the most entries.
     let is_held = newest(reports, |report| &report.format_held) == Some(&true);
     if is_held { Some(of_hold(format, supported)) } else { of_old_nodes(reports, format, supported) }
 }
@@ -60,14 +61,14 @@ fn features_of(format: u32) -> String {
     known.map_or_else(|| format!("those of format {format}"), |features| features.to_string())
 }
 
-fn of_old_nodes(reports: &[NodeReport], format: u32, newest: u32) -> Option<Problem> {
+fn of_old_nodes(reports: &[NodeReport], format: u32, newest_format: u32) -> Option<Problem> {
     // A node that is down, or has a very old release, does not say which format it supports. It counts as old too.
-    let is_old = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest);
+    let is_old = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest_format);
     let old: Vec<String> = reports.iter().filter(is_old).map(name_and_version).collect();
-    let what = format!("the state has format {format} instead of {newest}, because of {}", old.join(", "));
+    let what = format!("the state has format {format} instead of {newest_format}, because of {}", old.join(", "));
     let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
     // If no node is old, the leader raises the format by itself, so there is nothing to report.
-    (format < newest && !old.is_empty()).then(|| Problem::notice("old-format", what, advice))
+    (format < newest_format && !old.is_empty()).then(|| Problem::notice("old-format", what, advice))
 }
 
 fn name_and_version(report: &NodeReport) -> String {
