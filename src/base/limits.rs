@@ -110,7 +110,7 @@ pub const LOCK_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
 /// … or this amount of work: one step for each examined inode, and one for each name on the inode's paths.
 pub const LOCK_ANSWER_STEPS_MAX: usize = 200_000;
 
-/// How long an idle session lives, in nanoseconds of cluster time.
+/// How long a silent session lives, in nanoseconds of cluster time.
 pub const SESSION_TTL_NS: u64 = 30_000_000_000;
 /// The lifetimes that a session may choose instead, as the holder of a lock does: from two seconds to an hour.
 pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_000_000;

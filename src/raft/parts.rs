@@ -92,9 +92,9 @@ impl Parts {
         index >= self.retention.first_needed(&state) && state.refers_to(index)
     }
 
-    /// The voter that should lead after this node, as [`progress::successor`] chooses it among those that have responded
-    /// within the time `within`, and fulfil the caller's condition `able`. A witness is chosen only if no data node
-    /// qualifies.
+    /// The voter that should lead after this node, as [`progress::successor`] chooses it among those that have
+    /// responded within the time `within`, and fulfil the caller's condition `able`. A witness is chosen only if no
+    /// data node qualifies.
     pub fn successor(&self, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let metrics = self.metrics.now();
         let state = self.published.state();

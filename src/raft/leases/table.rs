@@ -33,7 +33,7 @@ pub(super) struct LeaseTable {
     pub(super) holders: Holders,
     /// The lease that the leader has given to this node. It may have ended.
     pub(super) lease: Option<NodeLease>,
-    /// Identifies this run of the process to the leader.
+    /// Tells the leader this holder from the node's earlier ones. It changes with each start, and each returned lease.
     pub(super) run: u64,
     /// The last entry that this node has reported to the leader as heard. The report may still be on its way.
     pub(super) reported: u64,

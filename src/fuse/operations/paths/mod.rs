@@ -1,8 +1,8 @@
 //! Keeps the [names that the kernel caches](crate::kernel_cache::names) current.
 //!
 //! The kernel may cache a name for 40 ms, and the mount records each such permission as a *grant*. The mount cannot
-//! make the kernel drop a name early. So once the mount has heard of a change of the name or its inode, the grant is
-//! *in doubt*, and the mount keeps the kernel from using the name. The rules apply at three moments:
+//! safely make the kernel drop a name early. So once the mount has heard of a change of the name or its inode, the
+//! grant is *in doubt*, and the mount keeps the kernel from using the name. The rules apply at three moments:
 //!
 //! * [`lookup`] decides whether the kernel may cache the result of a lookup.
 //! * [`search`] delays the reply with a directory's attributes while a name in it may be wrong. That stops the use of

@@ -22,7 +22,8 @@
 //! * An action is never assumed to have succeeded: `keelfs status` names a subject until a later check has found that
 //!   the subject works.
 //! * The loop ends a subject only when the subject could start again. For that, a majority must answer, and the bind
-//!   mounts must be *back*: those that `/etc/fstab` makes from directories of the mount must show the new mount.
+//!   mounts must be *back*: those that `/etc/fstab` makes from directories of the mount must show the new mount. After
+//!   30 s, the loop no longer waits for them.
 //! * The loop ignores dead mounts at other paths, and leaves them to the next mount at that path. That mount may have
 //!   other options than this one, or no majority yet.
 

@@ -42,7 +42,7 @@ impl Cache {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         let after_command = (request.session, Sequence(request.sequence.0 + 1));
-        // Advance `Cache::next_sequence` past this command. Concurrent commands can get here in any order, so keep
+        // Advance `Lease::next_sequence` past this command. Concurrent commands can get here in any order, so keep
         // the greater pair. That is the newer one, also across sessions, because a later session has a higher id.
         lease.next_sequence = lease.next_sequence.max(Some(after_command));
         self.report_own_change(&lease, &touches);
