@@ -98,11 +98,11 @@ fn run_step(
 
 /// Checks the path that the user has named. Returns that path if it is a directory and the change also reaches below
 /// it, and otherwise nothing.
-fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
+fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     let file = local.symlink_metadata().ok();
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
     // If `local` is no directory, a restore creates or replaces the name, which changes only the parent.
-    let change = if change == Change::Restore && !local.is_dir() { Change::Unlink } else { change };
+    let change = if requested == Change::Restore && !local.is_dir() { Change::Unlink } else { requested };
     let is_write = matches!(change, Change::Write | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
 

@@ -1,9 +1,10 @@
 //! The state's records about *witnesses*: voters that keep file data only until enough *data nodes* have it.
 //!
-//! The file data in a log entry is its *body*. A witness may free all bodies up to a log index, the *horizon*. A data
-//! node *covers* the index of its newest Raft snapshot: it is sure to keep the bodies in use up to there. The horizon
-//! rises to an index when the data nodes that cover that index are a majority of the voters. Then every majority
-//! contains a node that has the bodies.
+//! For example, two data nodes and a witness vote. When both data nodes have the file data of the log up to index 100,
+//! every majority contains a node with that data, so the witness may free it. 100 is then the *horizon*.
+//!
+//! The file data in a log entry is its *body*. A data node *covers* the index of its newest Raft snapshot: it is sure
+//! to keep the bodies in use up to there. The horizon is the highest index that a majority of the voters covers.
 //!
 //! The state does not know which members vote, so the leader computes the horizon, and proposes it as a [`Coverage`].
 //!

@@ -70,7 +70,7 @@ impl State {
         [self].into_iter().chain(self.snapshots.all().iter().rev().map(|snapshot| &*snapshot.tree))
     }
 
-    /// Whether a snapshot has data in the body of this entry.
+    /// Whether a snapshot uses any of the file data that the log entry `index` carries: its *body*.
     pub(crate) fn is_in_snapshot(&self, index: LogIndex) -> bool {
         let newest_first = self.snapshots.all().iter().rev().map(|snapshot| &snapshot.tree);
         // Only a snapshot that was taken after the entry can use its body.

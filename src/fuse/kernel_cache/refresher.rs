@@ -10,10 +10,12 @@
 //! 4. `lseek` takes the size from the copy, and returns 200.
 //!
 //! So in step 2 the mount holds the program's reply back, and one of its own threads, the *refresher*, first corrects
-//! the copy. The refresher calls `statx` on the file twice. The first call forces a request to the mount, and returns
-//! the mount's reply to that request. The second call returns the copy. If the two results differ, the kernel has
-//! discarded the refresher's reply, and the refresher tries again. Once the kernel has accepted such a reply, it
-//! discards the replies to all earlier requests, so none of them can bring the size 200 back.
+//! the copy. It calls `statx` on the file twice:
+//!
+//! * The first call forces the kernel to ask the mount, and returns 100.
+//! * The second call returns the copy. If that still has 200, the refresher tries again.
+//!
+//! Once the copy has 100, the kernel discards the replies to all earlier requests, so none can bring the 200 back.
 //!
 //! The refresher opens the file through a descriptor of the program, in `/proc`. It does not use the file's path,
 //! because resolving a path takes the locks of directories, and a thread that waits for a reply may hold those.

@@ -60,7 +60,10 @@ impl InodeLocks {
                 let as_exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
                 let may_be_freed =
                     |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &as_exclusive);
-                position = self.waiting.iter().take(position).position(may_be_freed).unwrap_or(position);
+                let mut passed_waiters = self.waiting.iter().take(position);
+                if let Some(first_freed) = passed_waiters.position(may_be_freed) {
+                    position = first_freed;
+                }
             }
             self.grant(&waiter, next_token);
         }
