@@ -8,8 +8,8 @@
 //!   seconds, and many changes have waited for it.
 //! * If the client or its node is far away, each change waits for a long round trip. If that takes 80 ms, the
 //!   client gives the lease back after two changes.
-//! * But a far client that needs its lease again and again is in [steady use](Returns), as by a web server. Filling its
-//!   cache each time would make it very slow, so it keeps the lease through short pauses.
+//! * But a far client can be in [steady use](STEADY_TIME), as by a web server. Filling its cache again and again would
+//!   make it very slow, so it keeps the lease through short pauses.
 
 use keelfs_base::round_trip::RoundTrips;
 use keelfs_base::timing::{NEAR_TIME, UNUSED_LEASE_COST_MAX};
@@ -22,46 +22,15 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 const IDLE_INVALIDATIONS: u32 = 100;
 /// With fewer invalidations, the lease costs only its renewals. Then the client gives it back after this idle time.
 const QUIET_IDLE_TIME: Duration = Duration::from_secs(60 * 60);
-/// To *return* a lease is to give it back. A return is *quick* if the client needs a lease again within `PAUSE_TIME`.
-/// After `QUICK_RETURNS` quick returns in a row, the client is in steady use.
+/// A client is in *steady use* when it has used its cache for `STEADY_TIME`, with no pause of `PAUSE_TIME`.
+const STEADY_TIME: Duration = Duration::from_secs(2);
 const PAUSE_TIME: Duration = Duration::from_secs(2);
-const QUICK_RETURNS: u32 = 3;
 
-/// How soon a client has needed a lease again after it has given one back.
-#[derive(Default)]
-pub(super) struct Returns {
-    last_at: Option<Instant>,
-    quick_in_a_row: u32,
-}
-
-impl Returns {
-    pub(super) fn record_return(&mut self, now: Instant) {
-        self.last_at = Some(now);
-    }
-
-    /// Begin to watch a new lease.
-    pub(super) fn begin_lease(&mut self, now: Instant) -> Idleness {
-        if let Some(returned_at) = self.last_at.take() {
-            let is_quick = now < returned_at + PAUSE_TIME;
-            self.quick_in_a_row = if is_quick { self.quick_in_a_row.saturating_add(1) } else { 0 };
-        }
-        let is_in_steady_use = self.quick_in_a_row >= QUICK_RETURNS;
-        Idleness {
-            last_use: now,
-            pause_allowed: if is_in_steady_use { PAUSE_TIME } else { Duration::ZERO },
-            invalidations: 0,
-            to_node: RoundTrips::default(),
-            node_total: Duration::ZERO,
-            node_total_at_last_use: None,
-        }
-    }
-}
-
-/// What one lease has cost since the cache was last used.
+/// When the cache was used, and what the present lease has cost since then.
 pub(super) struct Idleness {
     last_use: Instant,
-    /// For so long after a use, the lease is kept whatever it costs.
-    pause_allowed: Duration,
+    /// The first use after the last pause of `PAUSE_TIME`. That use may belong to an earlier lease.
+    in_use_since: Instant,
     invalidations: u32,
     /// The round trips between this client and its node.
     to_node: RoundTrips,
@@ -72,6 +41,23 @@ pub(super) struct Idleness {
 }
 
 impl Idleness {
+    pub(super) fn new(now: Instant) -> Idleness {
+        Idleness {
+            last_use: now,
+            in_use_since: now,
+            invalidations: 0,
+            to_node: RoundTrips::default(),
+            node_total: Duration::ZERO,
+            node_total_at_last_use: None,
+        }
+    }
+
+    /// Begin to watch a new lease. A query has asked for the lease, and that counts as a use.
+    pub(super) fn begin_lease(&mut self, now: Instant) {
+        self.record_use(now);
+        *self = Idleness { in_use_since: self.in_use_since, ..Idleness::new(now) };
+    }
+
     /// Record the node's response to a renewal. `waited` is the time from the request to this response. The node has
     /// `held` the request for a part of that time, and the rest was the round trip.
     pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>, waited: Duration) {
@@ -87,6 +73,9 @@ impl Idleness {
     }
 
     pub(super) fn record_use(&mut self, now: Instant) {
+        if now >= self.last_use + PAUSE_TIME {
+            self.in_use_since = now;
+        }
         self.last_use = now;
         self.invalidations = 0;
         self.node_total_at_last_use = Some(self.node_total);
@@ -95,7 +84,8 @@ impl Idleness {
     pub(super) fn should_return_lease(&self, now: Instant) -> bool {
         let idle_time_max = if self.invalidations < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
         let idle_for = now.saturating_duration_since(self.last_use);
-        let is_too_costly = idle_for >= self.pause_allowed && self.cost_of_distance() >= UNUSED_LEASE_COST_MAX;
+        let is_in_steady_use = self.last_use >= self.in_use_since + STEADY_TIME && idle_for < PAUSE_TIME;
+        let is_too_costly = !is_in_steady_use && self.cost_of_distance() >= UNUSED_LEASE_COST_MAX;
         idle_for >= idle_time_max || is_too_costly
     }
 
@@ -111,14 +101,11 @@ impl Idleness {
 mod tests {
     use super::*;
 
-    /// After how many changes, 10 ms apart, an idle client returns its lease. Each change waits `node_delay` for the
-    /// client's node, which is `round_trip` away from the client. Both are milliseconds.
-    fn changes_until_return(round_trip: u64, node_delay: u64) -> u64 {
-        changes_until_return_of(&mut Returns::default(), Instant::now(), round_trip, node_delay)
-    }
-
-    fn changes_until_return_of(returns: &mut Returns, start: Instant, round_trip: u64, node_delay: u64) -> u64 {
-        let mut idleness = returns.begin_lease(start);
+    /// A client begins a lease at `start`, and then is idle. Returns after how many changes, 10 ms apart, the client
+    /// gives the lease back. Each change waits `node_delay` for the client's node, which is `round_trip` away from the
+    /// client. Both are milliseconds.
+    fn changes_until_return(idleness: &mut Idleness, start: Instant, round_trip: u64, node_delay: u64) -> u64 {
+        idleness.begin_lease(start);
         let held = Duration::from_millis(100);
         let everything = Invalidation { through: 0, objects: None };
         for change in 0.. {
@@ -127,28 +114,43 @@ mod tests {
             if change == 0 {
                 idleness.record_use(start);
             }
-            let now = start + Duration::from_millis(10 * change);
-            if idleness.should_return_lease(now) {
-                returns.record_return(now);
+            if idleness.should_return_lease(start + Duration::from_millis(10 * change)) {
                 return change;
             }
         }
         unreachable!()
     }
 
+    /// The same for each lease of a client 80 ms away, which needs a lease at each of these milliseconds.
+    fn changes_until_far_returns<const N: usize>(uses: [u64; N]) -> [u64; N] {
+        let start = Instant::now();
+        let mut idleness = Idleness::new(start);
+        uses.map(|millis| changes_until_return(&mut idleness, start + Duration::from_millis(millis), 80, 0))
+    }
+
     #[test]
     fn the_farther_a_client_is_the_sooner_it_returns_an_unused_lease() {
-        assert_eq!(changes_until_return(1, 0), 1000, "one site: ten seconds");
-        assert_eq!(changes_until_return(1, 80), 2, "a far node");
-        assert_eq!(changes_until_return(80, 0), 2, "a far client");
-        assert_eq!(changes_until_return(15, 0), 10);
+        let start = Instant::now();
+        let changes =
+            |round_trip, node_delay| changes_until_return(&mut Idleness::new(start), start, round_trip, node_delay);
+        assert_eq!(changes(1, 0), 1000, "one site: ten seconds");
+        assert_eq!(changes(1, 80), 2, "a far node");
+        assert_eq!(changes(80, 0), 2, "a far client");
+        assert_eq!(changes(15, 0), 10);
     }
 
     #[test]
     fn a_far_client_in_steady_use_keeps_its_lease_through_short_pauses() {
-        let start = Instant::now();
-        let mut returns = Returns::default();
-        let used_at = |second| changes_until_return_of(&mut returns, start + Duration::from_secs(second), 80, 0);
-        assert_eq!([0, 1, 2, 3, 13, 23].map(used_at), [2, 2, 2, 200, 2, 2]);
+        assert_eq!(changes_until_far_returns([0, 1000, 2000, 12_000, 22_000]), [2, 2, 200, 2, 2]);
+    }
+
+    #[test]
+    fn one_slow_command_that_needs_several_leases_is_no_steady_use() {
+        assert_eq!(changes_until_far_returns([0, 300, 600, 900, 1200]), [2; 5]);
+    }
+
+    #[test]
+    fn steady_use_ends_with_a_pause() {
+        assert_eq!(changes_until_far_returns([0, 1000, 2000, 4500]), [2, 2, 200, 2]);
     }
 }

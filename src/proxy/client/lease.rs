@@ -15,7 +15,7 @@
 
 use super::Client;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
-use super::idleness::{Idleness, Returns};
+use super::idleness::Idleness;
 use keelfs_protocol::{NameSession, TryError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -55,8 +55,7 @@ impl LeaseEnd {
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
 /// is in this process, and so has no address at which to ask for a lease.
 pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
-    // A client that often needs a lease soon after giving one back keeps its later leases through short pauses.
-    let mut returns = Returns::default();
+    let mut idleness = Idleness::new(Instant::now());
     loop {
         lease_wanted.notified().await;
         let Some(cache) = cache.upgrade() else { return };
@@ -64,11 +63,8 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
         // The node knows a lease by a number that the client chooses. Each lease gets a new random number, because the
         // node may still have its record of the previous lease, and would take the same number as a renewal of that.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
-        let idleness = returns.begin_lease(Instant::now());
-        let end = renew_while_needed(&client, &cache, node, number, idleness).await;
-        if matches!(end, LeaseEnd::NoLongerNeeded) {
-            returns.record_return(Instant::now());
-        }
+        idleness.begin_lease(Instant::now());
+        let end = renew_while_needed(&client, &cache, node, number, &mut idleness).await;
 
         cache.end_lease();
         // Changes then need not wait for the lease to run out.
@@ -84,7 +80,7 @@ async fn renew_while_needed(
     cache: &Cache,
     node: SocketAddr,
     number: u64,
-    mut idleness: Idleness,
+    idleness: &mut Idleness,
 ) -> LeaseEnd {
     let mut kind = RenewalKind::First;
     // The cache has applied the invalidations up to this log index, which the next request confirms.
