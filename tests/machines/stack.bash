@@ -162,11 +162,12 @@ boot_without_majority() {
 }
 
 start_dns_without_majority() {
-    local machine
+    local machine commands
+    commands=$(manual_example known-problems Containers bash)
     boot_without_majority
     for machine in "${stack_hosts[@]}"; do
         rm "$machine/dns"
-        follow_on "$machine" 'Starting Docker without a majority' bash
+        on "$machine" bash -ec "$commands" >>installation
         await "the DNS server of $machine runs" test -e "$machine/dns"
     done
     power_on keel1

@@ -91,49 +91,92 @@ fn shape(output: &str) -> Vec<String> {
 
 #[test]
 fn the_first_example_prints_what_the_readme_shows() {
-    expect_the_shown_output("README.md", AS_IN_A_CLONE);
+    expect_the_shown_output(&["README.md"], AS_IN_A_CLONE);
 }
 
 #[test]
 fn the_tour_prints_what_its_page_shows() {
-    expect_the_shown_output("docs/tour.md", "");
+    expect_the_shown_output(&["docs/tour.md"], "");
 }
 
 #[test]
 fn the_cs733_protocol_responds_as_its_page_shows() {
-    expect_the_shown_output("docs/cs733.md", "");
+    expect_the_shown_output(&["docs/cs733.md"], "");
 }
 
 #[test]
-fn snapshots_work_as_their_page_shows() {
-    expect_the_shown_output("docs/snapshots.md", AS_AFTER_SETUP);
+fn snapshots_work_as_their_pages_show() {
+    expect_the_shown_output(&["docs/snapshots.md", "docs/snapshots-reference.md"], AS_AFTER_SETUP);
+}
+
+#[test]
+fn files_are_swapped_without_a_mount_as_their_page_shows() {
+    expect_the_shown_output(&["docs/files.md"], AS_AFTER_SETUP);
 }
 
 #[test]
 fn expiries_are_listed_as_their_page_shows() {
-    expect_the_shown_output("docs/expiry.md", AS_AFTER_SETUP);
+    expect_the_shown_output(&["docs/expiry.md"], AS_AFTER_SETUP);
 }
 
 #[test]
 fn locks_events_and_transactions_work_as_their_page_shows() {
-    expect_the_shown_output("docs/coordination.md", AS_AFTER_SETUP);
+    expect_the_shown_output(&["docs/coordination.md"], AS_AFTER_SETUP);
 }
 
-/// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
-/// the shell. The `preparation` runs first, and must print nothing.
-fn expect_the_shown_output(name: &str, preparation: &str) {
+/// The `console` examples of some pages, as a reader types them into one shell.
+struct Console {
+    examples: Vec<Example>,
+}
+
+impl Console {
+    fn of(names: &[&str]) -> Console {
+        let mut all = Vec::new();
+        for name in names {
+            let of_page = examples(&page(name), "console");
+            assert!(!of_page.is_empty(), "{name} has no console example");
+            all.extend(of_page);
+        }
+        Console { examples: all }
+    }
+
+    /// A script for bash. The `preparation` runs first, and must print nothing.
+    fn script(&self, preparation: &str) -> String {
+        let mut script = [include_str!("terminal.sh"), preparation].concat();
+        for (command, _) in self.examples.iter().flat_map(commands) {
+            script += &format!("{command}\nprintf '%s' '{SEPARATOR}'\n");
+        }
+        script
+    }
+
+    /// Compares the pages with the output of the script, which has run with this `HOME`.
+    fn expect(&self, output: &str, home: &str) {
+        let output = output.replace(home, "/home/me");
+        println!("{output}");
+        let commands: Vec<(&str, &str)> = self.examples.iter().flat_map(commands).collect();
+        let printed: Vec<&str> = output.split(SEPARATOR).collect();
+        assert_eq!(printed.len(), commands.len() + 1, "the shell did not reach the end");
+        for ((command, expected), printed) in commands.into_iter().zip(printed) {
+            assert!(
+                expected.trim() == "…" || shape(printed) == shape(expected),
+                "{command}\nprinted: {printed}\nthe page shows: {expected}"
+            );
+        }
+    }
+}
+
+/// Runs the `console` examples of these pages in namespaces of their own, where the ports of the pages are free and
+/// nothing survives the shell. The `preparation` runs first, and must print nothing.
+fn expect_the_shown_output(names: &[&str], preparation: &str) {
     // In a user namespace, root lacks rights that the other pages use.
-    let maps_user = ["README.md", "docs/cs733.md"].contains(&name) && needs_user_namespace();
+    let maps_user = matches!(names, ["README.md" | "docs/cs733.md"]) && needs_user_namespace();
     if !maps_user && lacks("namespaces") {
         return;
     }
     machine::reserve(5);
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
-    let examples = examples(&page(name), "console");
-    let commands: Vec<(&str, &str)> = examples.iter().flat_map(commands).collect();
-    assert!(!commands.is_empty(), "{name} has no console example");
-    let mut script = [include_str!("terminal.sh"), preparation].concat();
-    script.extend(commands.iter().map(|(command, _)| format!("{command}\nprintf '%s' '{SEPARATOR}'\n")));
+    let console = Console::of(names);
+    let script = console.script(preparation);
 
     let programs = Path::new(env!("CARGO_BIN_EXE_keelfs")).parent().expect("a directory");
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("PATH"));
@@ -149,16 +192,7 @@ fn expect_the_shown_output(name: &str, preparation: &str) {
         .env("LC_ALL", "C")
         .env_remove("KEELFS_NODES")
         .env_remove("KEELFS_TLS");
-    let output = run(&mut shell, None, PATIENCE).stdout.replace(home.path().to_str().expect("a path"), "/home/me");
-    println!("{output}");
-    let printed: Vec<&str> = output.split(SEPARATOR).collect();
-    assert_eq!(printed.len(), commands.len() + 1, "the shell did not reach the end");
-    for ((command, expected), printed) in commands.into_iter().zip(printed) {
-        assert!(
-            expected.trim() == "…" || shape(printed) == shape(expected),
-            "{command}\nprinted: {printed}\n{name}: {expected}"
-        );
-    }
+    console.expect(&run(&mut shell, None, PATIENCE).stdout, home.path().to_str().expect("a path"));
 }
 
 /// Commands in sentences and tables do not run, but keelfs must accept their arguments, and the scripts must know their

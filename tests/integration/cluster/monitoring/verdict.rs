@@ -8,9 +8,8 @@ use std::time::Instant;
 
 #[test]
 fn the_recipes_report_a_lasting_problem_and_its_end_once() {
-    let manual = page("docs/operating.md");
-    let table: String = examples(&manual, "cron").into_iter().map(|example| example.text).collect();
-    let plugins = variable("PLUGINS", &examples(&manual, "text")[0].text);
+    let table: String = examples(&page("docs/operating.md"), "cron").into_iter().map(|example| example.text).collect();
+    let plugins = variable("PLUGINS", &examples(&page("docs/monitoring.md"), "text")[0].text);
     script(&Cluster::start(3, []), &[&variable("CRONTAB", &table), &plugins, include_str!("verdict.sh")].concat());
 }
 

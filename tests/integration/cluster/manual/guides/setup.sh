@@ -153,7 +153,7 @@ grep '^options = \["notify"\]' keel5/etc/keelfs/keelfs.toml
 # --- the authority
 
 # List the invitations, revoke the client, and save the authority.
-run_example 5
+ssh keel1 keelfs invite --list
 ssh keel1 keelfs invite --revoke web
 run_example 4
 

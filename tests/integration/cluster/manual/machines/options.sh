@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2029 # the commands for ssh are put together here
-# docs/setup.md, "Differing options".
+# docs/known-problems.md, "The mount options differ".
 
 # follow_advice MACHINE
 follow_advice() {

@@ -1,10 +1,10 @@
 //! Runs the `sh` examples of the manual. Except for the setup step by step, each page gets a cluster from `keelfs setup`.
 
 use super::{ADMIN, GUIDES, Machines, RECIPES, ip};
-use crate::cluster::manual::{Example, examples, page, pages};
+use crate::cluster::manual::{Console, Example, examples, page, pages};
 use crate::cluster::shell::{FUNCTIONS, variable};
 use crate::common::process::{Finished, wait};
-use crate::common::{PATIENCE, lacks, wait_for};
+use crate::common::{PATIENCE, lacks, machine, wait_for};
 use std::fs;
 use std::process::Child;
 
@@ -36,6 +36,17 @@ fn each_page_with_examples_has_a_test() {
     for name in pages().filter(|name| !commands_of(name).is_empty()) {
         assert!(tested.contains(&name.as_str()), "no test runs the examples of {name}");
     }
+}
+
+/// The machine has neither the source nor a build in its `PATH`, and `keelfs setup` has not run there.
+#[test]
+fn the_tour_needs_only_the_package() {
+    machine::reserve(5);
+    let Some(machines) = Machines::start(1) else { return };
+    machines.run(1, "dpkg -i keelfs.deb").expect_success();
+    let tour = Console::of(&["docs/tour.md"]);
+    fs::write(machines.files(1).join("srv/script"), tour.script("")).expect("a script");
+    tour.expect(&machines.run(1, "HOME=/srv/home bash /srv/script").stdout, "/srv/home");
 }
 
 #[test]
