@@ -199,9 +199,10 @@ jobs:
         run: |
           packages=(keelfs.deb keelfs-arm64.deb)
           sha256sum "${packages[@]}" >SHA256SUMS
-          # The release exists if its tag was created on GitHub, or if this job is repeated.
+          # The release exists, perhaps as a draft, if it was prepared on GitHub, or if this job is repeated.
           if gh release view "$GITHUB_REF_NAME"; then
             gh release upload "$GITHUB_REF_NAME" --clobber "${packages[@]}" SHA256SUMS
+            gh release edit "$GITHUB_REF_NAME" --draft=false
           else
             gh release create "$GITHUB_REF_NAME" --verify-tag --title "keelfs $VERSION" --notes-file notes.md "${packages[@]}" SHA256SUMS
           fi
