@@ -129,6 +129,8 @@ POLLED = "append while the far machine polls, 90th percentile"
 
 def append_while_polled(mounts: Mounts, name: str) -> float:
     """Appends on the near machine, while the far machine looks at the same directory like a monitoring agent."""
+    # The previous job has kept the far mount in use, and such a mount keeps its lease through a short pause.
+    time.sleep(POLL_INTERVAL_S)
     log = mounts.near / name / "log"
     shell(f"mkdir {name}; touch {name}/log; sync {name}", mounts.near)
     script = f'for _ in {{1..{POLLS}}}; do df "$0"; ls "$0"; sleep {POLL_INTERVAL_S}; done >/dev/null'
