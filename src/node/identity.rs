@@ -246,7 +246,7 @@ impl DataDirectory {
     }
 
     /// Check the files that the next start of this running node needs, apart from those in the log. Returns a message
-    /// if one is missing, or belongs to another node.
+    /// if one is missing, has lost its content, or belongs to another node.
     pub(super) fn missing_file(&self) -> Result<Option<String>, ExitError> {
         let identity = self.path.join(IDENTITY);
         for file in [&self.path, &self.log(), &identity, &self.path.join(INCARNATION)] {
@@ -254,10 +254,14 @@ impl DataDirectory {
                 return Ok(Some(format!("{} is missing", file.display())));
             }
         }
-        // The next start would also fail if the file `incarnation` contained no number. This call only reads the file.
-        self.next_start()?;
-        let stored = DataDirectory::read_identity(&self.path)?;
-        Ok((stored.instance != self.instance).then(|| format!("{} is that of another node", identity.display())))
+        // Read both files as the next start would. `next_start` changes nothing.
+        match self.next_start().and_then(|_| DataDirectory::read_identity(&self.path)) {
+            Ok(stored) if stored.instance == self.instance => Ok(None),
+            Ok(_) => Ok(Some(format!("{} is that of another node", identity.display()))),
+            // A failed read says nothing about the content.
+            Err(error) if error.exit == Exit::Failed => Err(error),
+            Err(error) => Ok(Some(error.message)),
+        }
     }
 
     /// Fails if the node was removed from its cluster.

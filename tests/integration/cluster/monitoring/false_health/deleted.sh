@@ -1,4 +1,4 @@
-# Files of a running node disappear.
+# Files of a running node disappear, or are emptied.
 
 data=$PWD/cluster/node-3
 echo precious | keelfs write /file
@@ -10,6 +10,14 @@ for file in "$data"{,/log,/identity.toml,/incarnation} "$data"/log/*.seg; do
     has_said 'the next failure of a node stops the cluster'
     no_match 'delete files' said
     mv away "$file"
+    soon says 'healthy; 1 more node may fail' keelfs status --check
+done
+
+for file in "$data"/{identity.toml,incarnation}; do
+    cp "$file" away
+    : >"$file"
+    refused "node 3: it may not start again, because cannot use $file" keelfs status --check
+    cp away "$file"
     soon says 'healthy; 1 more node may fail' keelfs status --check
 done
 
