@@ -47,7 +47,9 @@ async fn restart(permission: &Permission) -> ExitResult {
     // Unlike systemctl, this helper of Debian obeys an administrator who forbids restarts by `policy-rc.d`.
     programs::run(Command::new("deb-systemd-invoke").args(["try-restart", NODE_UNIT]), READY_TIMEOUT)?;
     if former_process.is_some() && manager::node_process().unwrap_or(None) == former_process {
-        warn("the node keeps running the previous program, because policy-rc.d forbids its restart");
+        // Up to systemd 249, `try-restart` does nothing for a unit that is still starting.
+        let why = "policy-rc.d forbids its restart, or the node still waits for a majority";
+        warn(&format!("the node keeps running the previous program, because {why}"));
     }
     match permission {
         Permission::Turn { node, .. } => wait_until_ready(*node).await,
