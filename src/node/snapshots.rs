@@ -4,12 +4,16 @@
 //! If a schedule is due, the leader proposes a snapshot. If the disks have stayed full for [`FULL_RECLAIM_TIME`], it
 //! proposes to delete the oldest scheduled snapshots, because snapshots keep the data of deleted files on disk.
 
+use super::storage;
 use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
 use crate::raft::pauses::until_next;
 use crate::raft::{Replica, compute};
 use crate::timing::FULL_RECLAIM_TIME;
 use bytes::Bytes;
+use rustix::fs::statvfs;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +25,11 @@ const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 /// While this node leads, propose what snapshots need, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
+    run_with_log(replica, None, stop).await;
+}
+
+/// Like [`run`]. `log_path` is the directory of the node's log, unless its disk is simulated.
+pub(super) async fn run_with_log(replica: Replica, log_path: Option<PathBuf>, stop: CancellationToken) {
     // Since when this node, as the leader, has seen the disks full without a break.
     let mut full_since = None;
     let work = async {
@@ -34,7 +43,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
             if replica.are_data_nodes_full() {
                 let since = *full_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= FULL_RECLAIM_TIME {
-                    delete_oldest(&replica).await;
+                    delete_oldest(&replica, log_path.as_deref()).await;
                     // If the disks stay full, the next deletion waits for the whole time again.
                     full_since = None;
                 }
@@ -61,16 +70,28 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
 }
 
 /// Make room on full disks, if scheduled snapshots keep deleted data.
-async fn delete_oldest(replica: &Replica) {
+async fn delete_oldest(replica: &Replica, log_path: Option<&Path>) {
     // The choice of snapshots depends on how much space their deletion frees. File data is stored in the *bodies* of
     // log entries, and only the log knows their lengths. The choice may take long, and `compute` keeps it from delaying
     // the node's other tasks.
     let body_length = |index| replica.body_length(index);
     let deletion = compute(|| replica.state().deletion_for_full_disks_with(&body_length));
-    if let Some(command) = deletion {
+    let Some(command) = deletion else { return };
+    if let Some(log_path) = log_path
+        && lacks_only_inodes(log_path).await
+    {
+        tracing::warn!("the disk has no free inode: keeping the scheduled snapshots, because they take only space");
+    } else {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;
     }
+}
+
+/// Whether this node's disk counts as full only because other programs have used up its inodes.
+async fn lacks_only_inodes(log_path: &Path) -> bool {
+    let log_path = log_path.to_owned();
+    let disk = spawn_blocking(move || statvfs(log_path)).await;
+    matches!(disk, Ok(Ok(disk)) if storage::lacks_only_inodes(&disk))
 }
 
 /// A failure is ignored, because the next check finds the same work again.

@@ -10,7 +10,7 @@ use crate::log::Log;
 use crate::log::disk::lacks_inodes;
 use crate::monitor::metrics::StorageFault;
 use crate::text::plain;
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, StatVfs, access, statvfs};
 
 /// A disk with less free space counts as full. XFS and ZFS make inodes from free blocks, so when they are full, they
 /// also report a lack of inodes. That lack is no fault of its own, and is not reported here.
@@ -35,12 +35,15 @@ fn check_writable(directory: &DataDirectory) -> Result<(), String> {
         let cannot_write = |why| format!("cannot write in {}: {}", path.display(), plain(&why));
         access(&path, Access::WRITE_OK).map_err(cannot_write)?;
         let disk = statvfs(&path).map_err(cannot_write)?;
-        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-        // On a full disk, a lack of inodes may be only a result of the lack of space: see `FULL_BYTES`.
-        let is_full = free_bytes < FULL_BYTES;
-        if lacks_inodes(&disk) && !is_full {
+        if lacks_only_inodes(&disk) {
             return Err(format!("the file system of {} has no free inode", path.display()));
         }
     }
     Ok(())
+}
+
+/// Whether the disk has no free inode, although it has space. See [`FULL_BYTES`].
+pub(super) fn lacks_only_inodes(disk: &StatVfs) -> bool {
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    lacks_inodes(disk) && free_bytes >= FULL_BYTES
 }

@@ -1,6 +1,10 @@
 # Other programs use up the inodes of a node's disk.
 # needs: root mounts
 
+count_snapshots() {
+    keelfs snapshot list | grep -c '^often-'
+}
+
 mkdir disk
 mount -t tmpfs -o size=2G,nr_inodes=100 tmpfs disk
 trap 'end_mounts_and_processes; umount --lazy disk' EXIT
@@ -9,6 +13,15 @@ keelfs init --data disk/data --address "$NODE2"
 served node --data disk/data
 node=$!
 soon says healthy keelfs status --check
+
+# An older scheduled snapshot keeps a deleted file, which the cluster would give up for lack of space.
+head -c 8M /dev/urandom | keelfs write /deleted
+keelfs snapshot schedule often --every 1h --keep 9
+soon says often- keelfs snapshot list
+keelfs rm /deleted
+keelfs snapshot schedule often --off
+keelfs snapshot schedule often --every 1h --keep 9
+soon is 2 count_snapshots
 
 exits_with 1 touch disk/other-{1..100}
 refused 'has no free inode' keelfs status --check
@@ -20,6 +33,9 @@ has_said 'no space left on device'
 # More than the active segment and the reserve can take.
 truncate --size 300M large
 refused 'space' keelfs write /large <large
+soon grep 'scheduled snapshots' node.log
+grep 'keeping the scheduled snapshots' node.log
+is 2 count_snapshots
 kill -0 "$node"
 
 rm disk/other-*
