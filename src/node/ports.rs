@@ -1,7 +1,7 @@
 //! Binds the TCP ports of a node that starts, and refuses addresses that would expose it without encryption.
 //!
 //! A node listens at its own address in the membership, unless the operator has given another. If the node was
-//! [moved](super::moved) while it was down, its machine may no longer have the recorded address. Then the node asks the
+//! [moved] while it was down, its machine may no longer have the recorded address. Then the node asks the
 //! other members for the new address.
 
 use super::exit::ExitError;
