@@ -9,6 +9,7 @@
 //! only segment 8 were removed, a restart would find entry 42 and its body again. So a segment with a truncation is
 //! removed only after the older segments with the truncated entries are durably removed.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::error::StorageError;
@@ -67,7 +68,11 @@ impl Shared {
             self.disk.sync_dir().map_err(|e| segment.io("sync the directory of", e))?;
         }
         let name = segment_name(segment.header.sequence);
-        self.recycle_or_delete(segment, &name).map_err(|e| segment.io("remove", e))
+        match self.recycle_or_delete(segment, &name) {
+            // Somebody else has deleted the file. An error would keep all later segments on the disk for ever.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(|e| segment.io("remove", e)),
+        }
     }
 
     /// Take the segments that are not needed out of [`Memory::segments`], and return them oldest first. Their files are

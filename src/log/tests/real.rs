@@ -224,3 +224,24 @@ fn a_replaced_segment_stays_readable_and_missing_after_its_seal() {
     assert!(log.missing_file().unwrap().is_some_and(|what| what.ends_with("was replaced by another file")));
     assert_eq!(log.entries(0, 1, usize::MAX, true).unwrap(), [entry(1, 0, 100, 300_000)]);
 }
+
+#[test]
+fn a_deleted_segment_is_forgotten_once_nothing_needs_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(directory.path());
+    fill(&log, 0..12);
+    let last = log.entry_id(11).unwrap();
+    log.write_snapshot(last, Bytes::new(), &mut std::iter::empty()).unwrap();
+    let (done, purged) = callback();
+    log.purge(last, done);
+    purged.recv().unwrap().unwrap();
+    let segments = files_with_suffix(directory.path(), ".seg");
+    std::fs::remove_file(&segments[0]).unwrap();
+    assert!(log.missing_file().unwrap().is_some());
+
+    log.reclaim(&|_| false).unwrap();
+    assert_eq!(log.missing_file().unwrap(), None);
+    assert!(!segments[1].exists(), "the later segments are removed too");
+    drop(log);
+    assert_eq!(open(directory.path()).state().last_purged, Some(last));
+}
