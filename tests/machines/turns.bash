@@ -391,6 +391,17 @@ upgrade_under_policy() {
     follow_doctor keel1 'another program than the installed one'
 }
 
+# The owner has deleted files of a running node. No advice may end that node.
+refuse_without_identity() {
+    local identity=/var/lib/keelfs/identity.toml
+    on keel1 mv "$identity" /root/identity
+    begin_on keel1 'keelfs reboot --timeout 1s'
+    expect_exit keel1 5
+    expect_said keel1 'no usable identity.toml.*Do not stop the node'
+    on keel1 mv /root/identity "$identity"
+    await_calm
+}
+
 # --- the way back
 
 # has_format NUMBER

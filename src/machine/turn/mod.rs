@@ -33,7 +33,7 @@ mod rule;
 pub use rule::{Exemption, Obstacle};
 
 use crate::fs::SessionId;
-use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::host::{manager, mounts};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::remote::{Remote, all_sessions};
@@ -139,7 +139,7 @@ fn cluster() -> ExitResult<Remote> {
 }
 
 /// The id of this machine's node, if the node may be running. Fails if the service runs, but its id cannot be read.
-fn running_node() -> ExitResult<Option<NodeId>> {
+fn running_node() -> Result<Option<NodeId>, Obstacle> {
     let data = mounts::data_of_node();
     let has_node = DataDirectory::exists(&data);
     let may_run = match manager::node_process() {
@@ -151,5 +151,10 @@ fn running_node() -> ExitResult<Option<NodeId>> {
     if !may_run {
         return Ok(None);
     }
-    Ok(Some(DataDirectory::read_identity(&data)?.node))
+    match DataDirectory::read_identity(&data) {
+        Ok(directory) => Ok(Some(directory.node)),
+        // A failed read says nothing about the file.
+        Err(error) if error.exit == Exit::Failed => Err(error.into()),
+        Err(_) => Err(Obstacle::NoIdentity(data)),
+    }
 }

@@ -13,6 +13,7 @@ use crate::monitor::notice::Notice;
 use crate::net::{NodeAddress, NodeId};
 use crate::raft::Roster;
 use std::fmt;
+use std::path::PathBuf;
 
 /// Why a machine needs no turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub enum Obstacle {
     Needed { node: NodeId, faults: String },
     /// This machine's node lacks a file that its next start needs. The file can be repaired only while the node runs.
     MayNotStart(NodeId),
+    /// This machine's node runs, but this data directory has no usable identity, so the node cannot even be asked.
+    NoIdentity(PathBuf),
     /// The machine cannot tell whether it may go on, for this reason.
     Unknown(String),
 }
@@ -119,6 +122,7 @@ impl Obstacle {
     pub fn advice<'a>(&self, to_override: &'a str) -> &'a str {
         match self {
             Obstacle::MayNotStart(_) => "Do not stop the node, which could lose data, and see `keelfs status`",
+            Obstacle::NoIdentity(_) => "Do not stop the node, which could lose data, and see docs/disks.md",
             _ => to_override,
         }
     }
@@ -137,6 +141,9 @@ impl fmt::Display for Obstacle {
             Obstacle::ShuttingDown(name) => write!(out, "the machine of {name} is shutting down"),
             Obstacle::Needed { node, faults } => write!(out, "the majority needs node {node}{faults}"),
             Obstacle::MayNotStart(node) => write!(out, "node {node} lacks files, and may not start again"),
+            Obstacle::NoIdentity(data) => {
+                write!(out, "the node runs, but {} has no usable identity.toml for its next start", data.display())
+            }
             Obstacle::Unknown(why) => write!(out, "this machine cannot tell whether a majority would stay: {why}"),
         }
     }
