@@ -1,7 +1,7 @@
 """usage: check_links.py DIRECTORY
 
-Fails unless each link of the HTML pages leads to a file of the directory, and to its anchor. Only a link that the reader clicks may
-leave the directory: the book must work without a network.
+Fails unless each link of the HTML pages leads to a file of the directory, and to its anchor. Only a link that the
+reader clicks may leave the directory: the book must work without a network.
 """
 
 import sys
