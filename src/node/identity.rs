@@ -225,7 +225,7 @@ impl DataDirectory {
     /// Read the identity, also if the directory lacks its log.
     pub(crate) fn read_identity(path: &Path) -> Result<DataDirectory, ExitError> {
         let file = path.join(IDENTITY);
-        let text = match std::fs::read_to_string(&file) {
+        let text = match read_text(&file) {
             Ok(text) => text,
             Err(e) if e.kind() == ErrorKind::NotFound => return Err(uninitialised(path)),
             Err(e) => return Err(failed("read", &file, &e)),
@@ -313,7 +313,7 @@ impl DataDirectory {
     /// The number that the next start will have.
     fn next_start(&self) -> Result<u64, ExitError> {
         let file = self.path.join(INCARNATION);
-        let text = std::fs::read_to_string(&file).map_err(|e| failed("read", &file, &e))?;
+        let text = read_text(&file).map_err(|e| failed("read", &file, &e))?;
         let last: Option<u64> = text.strip_suffix('\n').and_then(|number| number.parse().ok());
         last.and_then(|last| last.checked_add(1)).ok_or_else(|| {
             let excerpt: String = text.chars().take(40).collect();
@@ -532,6 +532,11 @@ fn replace_synced(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
 
 fn not_written(file: &Path, error: &std::io::Error) -> ExitError {
     ExitError { exit: Exit::StorageFailed, ..failed("write", file, error) }
+}
+
+/// Bytes that are not UTF-8 are replaced, so that they count as wrong content, and not as a failed read.
+fn read_text(file: &Path) -> std::io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(file)?).into_owned())
 }
 
 fn failed(what: &str, path: &Path, why: &dyn std::fmt::Display) -> ExitError {

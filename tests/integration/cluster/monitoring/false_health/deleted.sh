@@ -15,8 +15,10 @@ done
 
 for file in "$data"/{identity.toml,incarnation}; do
     cp "$file" away
-    : >"$file"
-    refused "node 3: it may not start again, because cannot use $file" keelfs status --check
+    for content in '' '\0377'; do
+        printf %b "$content" >"$file"
+        refused "node 3: it may not start again, because cannot use $file" keelfs status --check
+    done
     cp away "$file"
     soon says 'healthy; 1 more node may fail' keelfs status --check
 done
