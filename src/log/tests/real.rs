@@ -150,6 +150,15 @@ fn fill(log: &Log, indexes: std::ops::Range<u64>) {
     durable.recv().unwrap().unwrap();
 }
 
+/// Write an empty Raft snapshot at this index, and purge the entries that it covers.
+fn snapshot_and_purge(log: &Log, index: u64) {
+    let last = log.entry_id(index).unwrap();
+    log.write_snapshot(last, Bytes::new(), &mut std::iter::empty()).unwrap();
+    let (done, purged) = callback();
+    log.purge(last, done);
+    purged.recv().unwrap().unwrap();
+}
+
 fn files_with_suffix(directory: &std::path::Path, suffix: &str) -> Vec<std::path::PathBuf> {
     let paths = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let mut found: Vec<_> = paths.filter(|path| path.to_str().unwrap().ends_with(suffix)).collect();
@@ -178,11 +187,7 @@ fn files_that_are_deleted_replaced_or_truncated_are_found() {
     let log = open(directory.path());
     let missing = || log.missing_file().unwrap().unwrap_or_default();
     fill(&log, 0..12);
-    let last = log.entry_id(1).unwrap();
-    log.write_snapshot(last, Bytes::new(), &mut std::iter::empty()).unwrap();
-    let (done, purged) = callback();
-    log.purge(last, done);
-    purged.recv().unwrap().unwrap();
+    snapshot_and_purge(&log, 1);
     let segments = files_with_suffix(directory.path(), ".seg");
     let active = segments.last().unwrap();
     let snapshot = directory.path().join(format!("snapshot-{:020}", 1));
@@ -231,10 +236,7 @@ fn a_deleted_segment_is_forgotten_once_nothing_needs_it() {
     let log = open(directory.path());
     fill(&log, 0..12);
     let last = log.entry_id(11).unwrap();
-    log.write_snapshot(last, Bytes::new(), &mut std::iter::empty()).unwrap();
-    let (done, purged) = callback();
-    log.purge(last, done);
-    purged.recv().unwrap().unwrap();
+    snapshot_and_purge(&log, 11);
     let segments = files_with_suffix(directory.path(), ".seg");
     std::fs::remove_file(&segments[0]).unwrap();
     assert!(log.missing_file().unwrap().is_some());
