@@ -105,8 +105,8 @@ impl Shared {
         detached
     }
 
-    /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error the file
-    /// still has its name.
+    /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error other than
+    /// `NotFound`, the file still has its name.
     fn recycle_or_delete(&self, segment: &Arc<Segment>, name: &str) -> std::io::Result<()> {
         // The file of an old segment is opened by its name on demand. That name is about to vanish, so hold the file
         // open for readers that still use the segment.

@@ -37,7 +37,7 @@ pub enum Obstacle {
     Needed { node: NodeId, faults: String },
     /// This machine's node lacks a file that its next start needs. The file can be repaired only while the node runs.
     MayNotStart(NodeId),
-    /// This machine's node runs, but this data directory has no usable identity, so the node cannot even be asked.
+    /// This machine's node runs, but its data directory, at this path, has no usable `identity.toml`.
     NoIdentity(PathBuf),
     /// The machine cannot tell whether it may go on, for this reason.
     Unknown(String),
