@@ -127,7 +127,7 @@ async fn ask_node(
     let mut metrics = None;
     if report.responds() {
         // The clock is asked first, so that its response does not wait behind the metrics.
-        let clock = ClockOffset::measure(client, address, deadline);
+        let clock = clock_of(client, id, address, deadline);
         (report.clock, metrics) = tokio::join!(biased; clock, client.metrics_of(id, address, deadline));
     }
     // Missing metrics are a fault only if the node has sent its complete status, which has the process id. A client
@@ -195,6 +195,12 @@ async fn status_of(
     } else {
         client.status_of(address, deadline).await.map_err(|why| without_number(&why))
     }
+}
+
+/// Measure the clock of a node, unless this process is that node. A node refuses a connection from itself, and warns.
+async fn clock_of(client: &ClusterClient, id: NodeId, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
+    let is_in_this_process = client.node() == Some(id);
+    if is_in_this_process { None } else { ClockOffset::measure(client, address, deadline).await }
 }
 
 /// The error as text, without the number that `std::io::Error` appends.
