@@ -297,7 +297,8 @@ impl Node {
         self.spawn_essential("the data directory task", &self.stop_listener, keeping);
 
         let stop = &self.stop_front_ends;
-        let schedules = snapshots::run_with_log(replica.clone(), Some(directory.log()), stop.clone());
+        let client = ClusterClient::within(self.server.clone());
+        let schedules = snapshots::run_with_client(replica.clone(), Some(client), stop.clone());
         self.spawn_essential("snapshots", stop, schedules);
         self.spawn_essential("expiry", stop, expiry::run(replica.clone(), stop.clone()));
         self.spawn_essential("the log of losses", stop, losses::log(replica.clone(), stop.clone()));

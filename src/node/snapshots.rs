@@ -4,32 +4,32 @@
 //! If a schedule is due, the leader proposes a snapshot. If the disks have stayed full for [`FULL_RECLAIM_TIME`], it
 //! proposes to delete the oldest scheduled snapshots, because snapshots keep the data of deleted files on disk.
 
-use super::storage;
 use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
+use crate::monitor::health::{NodeReport, gather_members};
+use crate::proxy::Client as ClusterClient;
 use crate::raft::pauses::until_next;
 use crate::raft::{Replica, compute};
 use crate::timing::FULL_RECLAIM_TIME;
 use bytes::Bytes;
-use rustix::fs::statvfs;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the leader waits for the result of a proposal.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
+/// How long the leader waits for the addresses of the nodes that have host names.
+const LOOKUP_TIME: Duration = Duration::from_secs(2);
 /// The last second that has a year of four digits.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 /// While this node leads, propose what snapshots need, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
-    run_with_log(replica, None, stop).await;
+    run_with_client(replica, None, stop).await;
 }
 
-/// Like [`run`]. `log_path` is the directory of the node's log, unless its disk is simulated.
-pub(super) async fn run_with_log(replica: Replica, log_path: Option<PathBuf>, stop: CancellationToken) {
+/// Like [`run`]. With a `client`, the leader asks the nodes about their disks before it deletes snapshots.
+pub(super) async fn run_with_client(replica: Replica, client: Option<ClusterClient>, stop: CancellationToken) {
     // Since when this node, as the leader, has seen the disks full without a break.
     let mut full_since = None;
     let work = async {
@@ -43,7 +43,7 @@ pub(super) async fn run_with_log(replica: Replica, log_path: Option<PathBuf>, st
             if replica.are_data_nodes_full() {
                 let since = *full_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= FULL_RECLAIM_TIME {
-                    delete_oldest(&replica, log_path.as_deref()).await;
+                    delete_oldest(&replica, client.as_ref()).await;
                     // If the disks stay full, the next deletion waits for the whole time again.
                     full_since = None;
                 }
@@ -70,28 +70,55 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
 }
 
 /// Make room on full disks, if scheduled snapshots keep deleted data.
-async fn delete_oldest(replica: &Replica, log_path: Option<&Path>) {
+async fn delete_oldest(replica: &Replica, client: Option<&ClusterClient>) {
     // The choice of snapshots depends on how much space their deletion frees. File data is stored in the *bodies* of
     // log entries, and only the log knows their lengths. The choice may take long, and `compute` keeps it from delaying
     // the node's other tasks.
     let body_length = |index| replica.body_length(index);
     let deletion = compute(|| replica.state().deletion_for_full_disks_with(&body_length));
     let Some(command) = deletion else { return };
-    if let Some(log_path) = log_path
-        && lacks_only_inodes(log_path).await
+    if let Some(client) = client
+        && let Some(reason) = reason_to_keep(replica, client).await
     {
-        tracing::warn!("the disk has no free inode: keeping the scheduled snapshots, because they take only space");
-    } else {
+        tracing::warn!("keeping the scheduled snapshots, although the disks count as full: {reason}");
+        return;
+    }
+    // The disks may have got room while the nodes were asked.
+    if replica.are_data_nodes_full() {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;
     }
 }
 
-/// Whether this node's disk counts as full only because other programs have used up its inodes.
-async fn lacks_only_inodes(log_path: &Path) -> bool {
-    let log_path = log_path.to_owned();
-    let disk = spawn_blocking(move || statvfs(log_path)).await;
-    matches!(disk, Ok(Ok(disk)) if storage::lacks_only_inodes(&disk))
+/// Why the disks may count as full although they have space. `None`: they certainly lack space.
+///
+/// A disk without a free inode counts as full too, and deleting snapshots does not help it. The responses to appends do
+/// not tell the two cases apart, so the leader asks for the reports that `keelfs status` shows. A majority with space
+/// could accept writes. So if a majority has sound disks, at least one of those disks really lacks space.
+async fn reason_to_keep(replica: &Replica, client: &ClusterClient) -> Option<String> {
+    let roster = replica.roster();
+    let addresses = client.addresses(&roster, std::time::Instant::now() + LOOKUP_TIME).await;
+    let (mut voters, _metrics) = gather_members(client, &roster, addresses).await;
+    voters.retain(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
+
+    let doubts: Vec<String> = voters.iter().filter_map(doubt_about_disk).collect();
+    let sound_disks = voters.len() - doubts.len();
+    let is_majority_sound = sound_disks > voters.len() / 2;
+    if is_majority_sound { None } else { Some(doubts.join("; ")) }
+}
+
+/// Why the node's disk is not known to be sound. A witness has no snapshots to free, so its disk does not matter.
+fn doubt_about_disk(report: &NodeReport) -> Option<String> {
+    let node = report.id;
+    if !report.responds() || report.lacks_metrics {
+        return Some(format!("node {node} has not reported on its disk"));
+    }
+    if report.witness.is_some() {
+        return None;
+    }
+    // A node reports only its first fault, so a missing file can hide a lack of inodes.
+    let fault = report.disk_unusable.as_ref().or(report.data_missing.as_ref())?;
+    Some(format!("node {node}: {fault}"))
 }
 
 /// A failure is ignored, because the next check finds the same work again.

@@ -43,7 +43,7 @@ fn check_writable(directory: &DataDirectory) -> Result<(), String> {
 }
 
 /// Whether the disk has no free inode, although it has space. See [`FULL_BYTES`].
-pub(super) fn lacks_only_inodes(disk: &StatVfs) -> bool {
+fn lacks_only_inodes(disk: &StatVfs) -> bool {
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     lacks_inodes(disk) && free_bytes >= FULL_BYTES
 }

@@ -5,6 +5,20 @@ count_snapshots() {
     keelfs snapshot list | grep -c '^often-'
 }
 
+# fills_and_decides LOG: uses up space that has become free in the log. True once the leader with this LOG has decided about the snapshots.
+fills_and_decides() {
+    head -c 4M /dev/zero | keelfs write "/filler-$RANDOM" || true
+    grep -E 'keeping the scheduled snapshots.*no free inode|deleting the oldest' "$1"
+}
+
+# keeps_snapshots LOG
+keeps_snapshots() {
+    soon fills_and_decides "$1"
+    no_match 'deleting the oldest' "$1"
+    no_match 'claims to be node' "$1"
+    is 2 count_snapshots
+}
+
 mkdir disk
 mount -t tmpfs -o size=2G,nr_inodes=100 tmpfs disk
 trap 'end_mounts_and_processes; umount --lazy disk' EXIT
@@ -33,11 +47,17 @@ has_said 'no space left on device'
 # More than the active segment and the reserve can take.
 truncate --size 300M large
 refused 'space' keelfs write /large <large
-soon grep 'scheduled snapshots' node.log
-grep 'keeping the scheduled snapshots' node.log
-is 2 count_snapshots
+keeps_snapshots node.log
 kill -0 "$node"
 
 rm disk/other-*
 soon says healthy keelfs status --check
 echo small | keelfs write /small
+
+# The same if only a follower lacks inodes. The leader needs that follower for a majority.
+keelfs join --data second --address "$NODE3"
+served second --data second
+soon keelfs member lead 2
+exits_with 1 touch disk/other-{1..100}
+keeps_snapshots second.log
+kill -0 "$node"
