@@ -249,10 +249,16 @@ kill_mounts_of_containers() {
 # The containers of the last node and of the client continue without a command of their own.
 recover_below_containers() {
     on keel2 dd if=/usr/bin/bash of=/srv/shared/precious conv=fsync status=none
+    # After the recovery, the cluster would rightly warn for an hour that a delegation may have lost changes.
+    await "no mount has a delegation" has_no_delegation
     on keel2 keelfs check >replicas
     lose_majority repeat_backup_job
     await_printed keel2 worked 2
     await_printed web worked 2
+}
+
+has_no_delegation() {
+    on keel2 keelfs sessions --json | jq --exit-status 'length > 0 and all(has("borrowed") and .borrowed == null)'
 }
 
 # The job has failed with the mount of the old cluster. keelfs reports a job, and leaves the restart to its owner.
