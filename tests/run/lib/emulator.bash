@@ -27,7 +27,7 @@ have_emulator() {
     if [ "$arch" = arm64 ]; then
         need qemu-system-aarch64 qemu-system-arm
         need_arm_tools
-        names+=(bash dash coreutils diffutils findutils grep sed util-linux mount libc-bin libacl1-dev)
+        names+=(bash dash coreutils diffutils findutils grep sed util-linux mount libc-bin acl libacl1-dev)
     else
         need qemu-system-x86_64 qemu-system-x86
     fi
