@@ -3,6 +3,7 @@
 //! The state machine has no clock, and does not know how full the disks are. So the leader checks four times a second.
 //! If a schedule is due, the leader proposes a snapshot. If the disks have stayed full for [`FULL_RECLAIM_TIME`], it
 //! proposes to delete the oldest scheduled snapshots, because snapshots keep the data of deleted files on disk.
+//! But the leader keeps the snapshots if the disks may lack only inodes.
 
 use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
 use crate::monitor::health::{NodeReport, gather_members};
@@ -83,18 +84,20 @@ async fn delete_oldest(replica: &Replica, client: Option<&ClusterClient>) {
         tracing::warn!("keeping the scheduled snapshots, although the disks count as full: {reason}");
         return;
     }
-    // The disks may have got room while the nodes were asked.
+    // The disks may have gained space while the nodes were asked.
     if replica.are_data_nodes_full() {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;
     }
 }
 
-/// Why the disks may count as full although they have space. `None`: they certainly lack space.
+/// Why the disks may count as full although they have space. `None`: they really lack space.
 ///
 /// A disk without a free inode counts as full too, and deleting snapshots does not help it. The responses to appends do
-/// not tell the two cases apart, so the leader asks for the reports that `keelfs status` shows. A majority with space
-/// could accept writes. So if a majority has sound disks, at least one of those disks really lacks space.
+/// not tell the two cases apart, so the leader asks for the reports that `keelfs status` shows.
+///
+/// A disk is *sound* if its node reports no fault, such as a lack of inodes. Suppose that a majority of the voters have
+/// sound disks. If all those disks had space, the cluster would accept writes. It refuses them, so one lacks space.
 async fn reason_to_keep(replica: &Replica, client: &ClusterClient) -> Option<String> {
     let roster = replica.roster();
     let addresses = client.addresses(&roster, std::time::Instant::now() + LOOKUP_TIME).await;

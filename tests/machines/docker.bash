@@ -249,7 +249,7 @@ kill_mounts_of_containers() {
 # The containers of the last node and of the client continue without a command of their own.
 recover_below_containers() {
     on keel2 dd if=/usr/bin/bash of=/srv/shared/precious conv=fsync status=none
-    # After the recovery, the cluster would rightly warn for an hour that a delegation may have lost changes.
+    # If a mount still had a delegation, the recovered cluster would rightly warn of lost changes for an hour.
     await "no mount has a delegation" has_no_delegation
     on keel2 keelfs check >replicas
     lose_majority repeat_backup_job

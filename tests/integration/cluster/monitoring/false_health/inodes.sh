@@ -11,10 +11,11 @@ fills_and_decides() {
     grep -E 'keeping the scheduled snapshots.*no free inode|deleting the oldest' "$1"
 }
 
-# keeps_snapshots LOG
+# keeps_snapshots LOG: the leader with this LOG asks the nodes about their disks, and then deletes no snapshot.
 keeps_snapshots() {
     soon fills_and_decides "$1"
     no_match 'deleting the oldest' "$1"
+    # The leader must ask itself without a connection, which it would refuse with this warning.
     no_match 'claims to be node' "$1"
     is 2 count_snapshots
 }
