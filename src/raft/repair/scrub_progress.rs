@@ -26,7 +26,7 @@ pub struct ScrubProgress {
     pub next: Option<u64>,
     /// How many damaged or missing entries and bodies the pass has found before `next`, and has not repaired.
     pub unrepaired: u64,
-    /// When a pass last ended, in seconds since 1970. `None`: none has ended yet.
+    /// When the last complete pass ended, in seconds since 1970. `None`: there was none.
     pub ended_seconds: Option<u64>,
 }
 

@@ -280,6 +280,22 @@ async fn a_scrub_finds_and_repairs_damage_in_unread_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scrub_that_has_failed_is_not_clean() {
+    let disk = SimulatedDisk::new();
+    let mut cluster = Cluster::start_on(vec![disk.clone()], 1 << 20).await;
+    cluster.put("file", noise(0, 3000)).await;
+    disk.panic_in_next_read();
+    let failed = cluster.scrub(1, true).await;
+    assert_eq!((failed.damaged, failed.mended), (1, 0), "{failed:?}");
+    assert!(failed.findings[0].what.contains("a planned panic"), "{failed:?}");
+    let log = cluster.replica(1).parts.log.clone();
+    assert_eq!(ScrubProgress::load(&log).await.ended_seconds, None, "no pass was complete");
+
+    assert_eq!(cluster.scrub(1, true).await.damaged, 0);
+    assert!(ScrubProgress::load(&log).await.ended_seconds.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replaced() {
     let mut cluster = Cluster::start(1).await;
     cluster.put("lost", noise(0, 3000)).await;

@@ -85,6 +85,12 @@ impl SimulatedDisk {
         self.state.lock().failing_sync = Some(PlannedError { after: syncs, errno });
     }
 
+    /// Make the next read panic, as a bug in its caller would.
+    #[doc(hidden)]
+    pub fn panic_in_next_read(&self) {
+        self.state.lock().next_read_panics = true;
+    }
+
     /// Limit the allocated bytes; beyond the limit, calls fail with ENOSPC. `None` removes the limit.
     ///
     /// The disk is as strict as XFS. A new name needs a free block, because the directory may grow. Punching a hole
@@ -246,6 +252,9 @@ impl DiskFile for SimulatedFile {
         let mut state = self.state.lock();
         if state.off {
             return Err(switched_off());
+        }
+        if std::mem::take(&mut state.next_read_panics) {
+            panic!("a planned panic of the simulated disk");
         }
         state.counters.bytes_read += buffer.len() as u64;
         let inode = state.inodes.get(&self.inode).ok_or(io::ErrorKind::NotFound)?;

@@ -118,6 +118,7 @@ pub struct DiskState {
     pub operations_left: Option<u64>,
     pub failing_write: Option<PlannedError>,
     pub failing_sync: Option<PlannedError>,
+    pub next_read_panics: bool,
     /// The most bytes that may be allocated. `None`: there is no limit.
     pub capacity: Option<u64>,
 }
@@ -261,6 +262,7 @@ impl DiskState {
             operations_left: None,
             failing_write: None,
             failing_sync: None,
+            next_read_panics: false,
             ..self.clone()
         }
     }

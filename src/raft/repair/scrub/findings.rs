@@ -23,16 +23,16 @@ pub(super) fn is_needed(parts: &Parts, index: u64) -> bool {
     index >= first_in_log || parts.needs_body(LogIndex(index))
 }
 
-/// Verify one body, and describe its damage. `None`: the body is intact, or the check has panicked or was cancelled.
+/// Verify one body, and describe its damage. `None`: the body is intact. If the check fails, that is a finding too.
 pub(super) async fn finding_of(parts: &Parts, index: LogIndex) -> Option<Finding> {
     let log = parts.log.clone();
     // `verify` checks only what is stored, so it also succeeds if the body is missing.
-    let damage = match blocking(move || Ok(log.verify(index.0))).await.ok()? {
-        Err(damage) => damage,
+    let what = match blocking(move || log.verify(index.0).map_err(io_error)).await {
+        Err(error) => error.to_string(),
         Ok(_) if parts.log.has_body(index.0) => return None,
-        Ok(_) => StorageError::NoBody { index: index.0 },
+        Ok(_) => StorageError::NoBody { index: index.0 }.to_string(),
     };
-    Some(Finding { what: damage.to_string(), files: files_of(parts, index).await, mended: false })
+    Some(Finding { what, files: files_of(parts, index).await, mended: false })
 }
 
 /// The paths of the first files that have data in this body.

@@ -21,6 +21,7 @@ use crate::storage::machine::Raft;
 use keelfs_fs::LogIndex;
 use keelfs_log::{ReadAhead, StorageError};
 use keelfs_protocol::{Finding, ScrubStatus};
+use std::io;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// How often the daily pass saves its progress.
@@ -65,13 +66,20 @@ impl Pass<'_> {
     /// Run the pass to its end, beginning at `from`.
     pub(super) async fn run(&self, from: ScrubProgress) {
         self.reset_status(from);
-        self.check_records(from.next.unwrap_or(0)).await;
-        self.check_missing_bodies().await;
+        let records_checked = self.check_records(from.next.unwrap_or(0)).await;
+        let bodies_checked = self.check_missing_bodies().await;
         self.check_snapshot().await;
         // The *known damage* is a list of unrepaired bodies that outlasts passes. Drop those that are intact by now.
         self.shared.forget_repaired(self.parts).await;
 
-        let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
+        let ended_seconds = match records_checked.and(bodies_checked) {
+            Ok(()) => UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs()),
+            Err(e) => {
+                self.report_failure(&e);
+                // The time of the last complete pass stays.
+                self.shared.progress.lock().ended_seconds
+            }
+        };
         self.save_progress(ScrubProgress { ended_seconds, ..ScrubProgress::default() }).await;
         let mut status = self.shared.status.lock();
         status.running = false;
@@ -79,6 +87,13 @@ impl Pass<'_> {
         if status.damaged > 0 {
             tracing::warn!("the scrub found {} damaged parts and repaired {} of them", status.damaged, status.mended);
         }
+    }
+
+    /// Record that a check has panicked. That is a finding, because what was not read must not count as intact.
+    fn report_failure(&self, error: &io::Error) {
+        let what = format!("the scrub has not verified everything, because of a bug in keelfs: {error}");
+        tracing::error!("{what}");
+        add_finding(&mut self.shared.status.lock(), Finding { what, files: Vec::new(), mended: false });
     }
 
     /// Reset the status, except for the two counters that span passes.
@@ -107,8 +122,8 @@ impl Pass<'_> {
         ScrubProgress { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.progress.lock() }
     }
 
-    /// Verify the stored entries and bodies from the index `first` on.
-    async fn check_records(&self, first: u64) {
+    /// Verify the stored entries and bodies from the index `first` on. Damage is a finding, and no error.
+    async fn check_records(&self, first: u64) -> io::Result<()> {
         let log = &self.parts.log;
         // The end is fixed now, because the log may grow faster than a pass reads. If the log has no last entry, no
         // limit is set, and whatever is stored is verified.
@@ -134,13 +149,7 @@ impl Pass<'_> {
                 Ok((ahead, verified))
             });
             let verified;
-            (ahead, verified) = match read.await {
-                Ok(returned) => returned,
-                Err(e) => {
-                    tracing::error!("the scrub has failed: {e}");
-                    return;
-                }
-            };
+            (ahead, verified) = read.await?;
 
             match verified {
                 Ok(bytes) => {
@@ -154,17 +163,18 @@ impl Pass<'_> {
                 }
             }
         }
+        Ok(())
     }
 
     /// Find the bodies that this node needs, and that the log lacks entirely. They are handled in batches.
-    async fn check_missing_bodies(&self) {
+    async fn check_missing_bodies(&self) -> io::Result<()> {
         let mut from = LogIndex(0);
         loop {
             let state = self.parts.published.state();
             from = from.max(self.parts.retention.first_needed(&state));
             // The next batch of missing bodies. With `ALL_COMMITTED`, every stored body counts as present.
-            let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await.unwrap_or_default();
-            let Some(last) = missing.last() else { return };
+            let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await?;
+            let Some(last) = missing.last() else { return Ok(()) };
             from = LogIndex(last + 1);
 
             let mut has_repaired = false;
@@ -183,7 +193,7 @@ impl Pass<'_> {
             let has_only_failed = has_failed && !has_repaired;
             if self.kind.repairs() && has_only_failed {
                 // No node has sent any body of this batch, so give up. The next pass asks again.
-                return;
+                return Ok(());
             }
         }
     }
