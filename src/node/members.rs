@@ -12,6 +12,7 @@
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
 use super::identity::DataDirectory;
+use super::reserve::has_reserve;
 use super::{superseded, witness};
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Identity, NodeAddress, NodeId, Rejection};
@@ -100,7 +101,7 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
                 tracing::debug!("cannot mark the data directory as that of a witness yet: {e}");
             }
         }
-        if !directory.has_reserve() {
+        if !has_reserve(&directory.path) {
             compute(|| directory.fill_reserve());
         }
         until_next(POLL_INTERVAL).await;

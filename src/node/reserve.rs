@@ -5,7 +5,6 @@
 //! disk too. The same holds for the file `incarnation`, which each start rewrites. So the node keeps the *reserve*, a
 //! file that it deletes to make room. A background task creates the reserve again as soon as there is space.
 
-use super::identity::DataDirectory;
 use crate::log::is_full;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -20,30 +19,28 @@ const RESERVE_BYTES: u64 = 1 << 20;
 /// space for a new reserve before the retry.
 const TRIES: usize = 4;
 
-impl DataDirectory {
-    /// Create the file `reserve`, unless it is complete. On a full disk, the next start deletes it to make room.
-    pub fn fill_reserve(&self) {
-        let reserve = self.path.join(RESERVE);
-        if self.has_reserve() {
-            return;
-        }
-        // In a debug build, this reports a caller that would block the thread of the tasks.
-        crate::telemetry::stalls::before_disk();
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
-        let filled = file.and_then(|mut file| {
-            file.write_all(&vec![0xff; RESERVE_BYTES as usize])?;
-            file.sync_all()
-        });
-        match filled {
-            Err(e) if is_full(&e) => tracing::debug!("no space for {} yet", reserve.display()),
-            Err(e) => tracing::warn!("cannot create {}: {e}", reserve.display()),
-            Ok(()) => {}
-        }
+/// Create the reserve, unless it is complete. A failure is only logged, because a later call tries again.
+pub(super) fn fill_reserve(data: &Path) {
+    let reserve = data.join(RESERVE);
+    if has_reserve(data) {
+        return;
     }
+    // In a debug build, this reports a caller that would block the thread of the tasks.
+    crate::telemetry::stalls::before_disk();
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
+    let filled = file.and_then(|mut file| {
+        file.write_all(&vec![0xff; RESERVE_BYTES as usize])?;
+        file.sync_all()
+    });
+    match filled {
+        Err(e) if is_full(&e) => tracing::debug!("no space for {} yet", reserve.display()),
+        Err(e) => tracing::warn!("cannot create {}: {e}", reserve.display()),
+        Ok(()) => {}
+    }
+}
 
-    pub(super) fn has_reserve(&self) -> bool {
-        self.path.join(RESERVE).metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES)
-    }
+pub(super) fn has_reserve(data: &Path) -> bool {
+    data.join(RESERVE).metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES)
 }
 
 /// Create the mark `name`, with the reason `why` as its content. A crash may leave the file empty, which does no harm:

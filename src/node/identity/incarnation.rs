@@ -3,14 +3,11 @@
 //! The cluster records that number too, as one way to recognize an old copy of a data directory
 //! (`fs/commands/members.rs`).
 
-use super::DataDirectory;
 use super::files::{failed, not_written, read_text, replace_synced, sync_directory};
+use super::{DataDirectory, INCARNATION};
 use crate::log::is_full;
 use crate::node::exit::{Exit, ExitError};
 use crate::node::reserve::release_reserve;
-
-/// The name of the file in the data directory.
-pub(super) const INCARNATION: &str = "incarnation";
 
 impl DataDirectory {
     /// Increment the number of starts, and return it. It is durable on return.

@@ -5,8 +5,7 @@
 //! one is not initialised, and no node starts from it.
 
 use super::files::{failed, sync_directory, write_synced};
-use super::incarnation::INCARNATION;
-use super::{DataDirectory, IDENTITY, check_members};
+use super::{DataDirectory, IDENTITY, INCARNATION, check_members};
 use crate::net::{NodeAddress, NodeId};
 use crate::node::exit::{Exit, ExitError};
 use std::collections::BTreeMap;

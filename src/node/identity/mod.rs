@@ -29,10 +29,9 @@ mod tests;
 pub use init::InitOptions;
 
 use super::exit::{Exit, ExitError};
-use super::superseded;
+use super::{reserve, superseded};
 use crate::net::{NodeAddress, NodeId, lineage};
 use files::{failed, not_written, read_text, write_synced};
-use incarnation::INCARNATION;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -44,6 +43,7 @@ const FORMAT: u32 = 2;
 /// Node ids are never reused; no cluster will need more than this.
 const NODE_MAX: NodeId = u32::MAX as NodeId;
 const IDENTITY: &str = "identity.toml";
+const INCARNATION: &str = "incarnation";
 
 /// An initialised data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,6 +178,11 @@ impl DataDirectory {
 
     pub fn log(&self) -> PathBuf {
         self.path.join("log")
+    }
+
+    /// Create the file `reserve`, unless it is complete. On a full disk, the next start deletes it to make room.
+    pub fn fill_reserve(&self) {
+        reserve::fill_reserve(&self.path);
     }
 
     /// Record that the first membership is in the log, so that it is never written again.
