@@ -7,17 +7,9 @@ use crate::client::Worker;
 use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History};
-use std::fs::File;
-use std::io;
-use std::path::Path;
 
 const SHARED: &str = "holder/tokens";
 const COMMAND: &str = include_str!("holder.sh");
-
-/// The file exists from the start, because under a fault every command may lose its lock before it has written.
-pub fn prepare(root: &Path) -> io::Result<()> {
-    File::create(root.join(SHARED)).map(drop)
-}
 
 pub fn run(worker: &mut Worker) {
     let (tokens, shared) = (worker.local("tokens"), worker.own().join(SHARED));

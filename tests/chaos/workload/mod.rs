@@ -51,7 +51,7 @@ pub const ALL: &[Workload] = &[
     Workload { name: "names", prepare: only_directory, run: names::run, check: no_more_checks },
     Workload { name: "tree", prepare: only_directory, run: tree::run, check: tree::check },
     Workload { name: "large", prepare: only_directory, run: large::run, check: large::check },
-    Workload { name: "holder", prepare: holder::prepare, run: holder::run, check: holder::check },
+    Workload { name: "holder", prepare: only_directory, run: holder::run, check: holder::check },
     Workload { name: "pair", prepare: pair::prepare, run: pair::run, check: pair::check },
     Workload { name: "snapshot", prepare: only_directory, run: snapshot::run, check: snapshot::check },
 ];
