@@ -18,6 +18,7 @@ use crate::base::types::SnapshotMeta;
 use crate::parts::Parts;
 use crate::repair::install::Installer;
 use crate::repair::scrub;
+use crate::repair::scrub_progress::load_damage;
 use crate::repair::state::Exports;
 use crate::replica::proposals::PROPOSED_BYTES_MAX;
 use crate::replica::{Replica, ReplicaInner};
@@ -75,6 +76,7 @@ impl Replica {
         // `start` identifies this start of the node to the other members, among other things by a random number, `run`.
         let start = own.start;
         let (parts, loaded) = create_parts(own, node, log, members, timing).await?;
+        let saved_damage = load_damage(&parts.log).await;
         let raft = start_raft(&parts, loaded, timing).await?;
 
         let (report_leader, leader) = watch::channel(None);
@@ -102,7 +104,7 @@ impl Replica {
             kept_bytes: Default::default(),
             leader,
             compared: last_comparison,
-            scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),
+            scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second, saved_damage),
             // A member that is silent for two of the longest election timeouts counts as dead.
             silence_max: timing.election_max * 2,
             // For so long, a voter that has heard from a leader votes for no other node.

@@ -1,7 +1,7 @@
 //! Damage on one node's disk is found, repaired from the others, and never served. It never stops more than that node.
 
 use super::*;
-use crate::repair::scrub_progress::ScrubProgress;
+use crate::repair::scrub_progress::{ScrubProgress, load_damage, save_damage};
 use keelfs_base::codec;
 use keelfs_fs::{Importer, Item};
 use keelfs_log::StorageError;
@@ -321,6 +321,28 @@ async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replace
     assert_eq!(replica.status().scrub.findings[0].files, ["/lost"]);
     cluster.put("lost", noise(2, 3000)).await;
     assert_eq!(replica.status().scrub.damaged, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scrub_keeps_the_saved_damage_that_the_start_has_not_verified_yet() {
+    let mut cluster = Cluster::start(1).await;
+    let intact = cluster.put("intact", noise(0, 3000)).await.version;
+    let damaged = cluster.put("damaged", noise(1, 3000)).await.version;
+    // The node verifies a saved body only when it has applied the body's entry.
+    let unapplied = LogIndex(damaged.0 + 1000);
+    save_damage(&cluster.replica(1).parts.log, vec![intact, unapplied]).await;
+    cluster.restart(1).await;
+    cluster.agree().await;
+    cluster.rot(1, &noise(1, 3000)[1000..]);
+
+    // The intact body leaves the list with the first pass after its check.
+    let log = cluster.replica(1).parts.log.clone();
+    let deadline = Instant::now() + PATIENCE;
+    while load_damage(&log).await.contains(&intact) {
+        assert!(Instant::now() < deadline, "an intact body stays in the list");
+        assert_eq!(cluster.scrub(1, true).await.damaged, 1);
+    }
+    assert_eq!(load_damage(&log).await, [damaged, unapplied]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,7 +18,7 @@ use crate::repair::scrub_progress::ScrubProgress;
 use keelfs_fs::LogIndex;
 use keelfs_protocol::{Finding, ScrubStatus};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -55,6 +55,8 @@ pub struct ScrubHandle {
     pub(super) status: Arc<Mutex<ScrubStatus>>,
     /// The known damage, of at most [`FINDINGS_MAX`](super::findings::FINDINGS_MAX) bodies.
     pub(super) known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
+    /// The bodies that were known to be damaged before this start, and that the node has not verified again yet.
+    pub(super) unverified: Arc<tokio::sync::Mutex<BTreeSet<LogIndex>>>,
     /// The entries that the current or last pass has left damaged, at most [`UNREPAIRED_MAX`]. Each of them counts once
     /// in `status.damaged`.
     pub(super) unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,

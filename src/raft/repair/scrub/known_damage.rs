@@ -11,7 +11,7 @@
 use super::findings::{FINDINGS_MAX, finding_of};
 use super::handle::ScrubHandle;
 use crate::parts::Parts;
-use crate::repair::scrub_progress::{load_damage, save_damage};
+use crate::repair::scrub_progress::save_damage;
 use keelfs_fs::LogIndex;
 use keelfs_protocol::Finding;
 
@@ -42,20 +42,26 @@ impl ScrubHandle {
         }
     }
 
+    /// Save the list, including the bodies that are still to be verified: a pass can end before that is done.
     async fn save_known(&self, parts: &Parts) {
-        let indexes = self.known.lock().keys().copied().collect();
-        save_damage(&parts.log, indexes).await;
+        // The lock is held during the write, so that an older list cannot overwrite a newer one.
+        let unverified = self.unverified.lock().await;
+        let mut indexes = unverified.clone();
+        indexes.extend(self.known.lock().keys());
+        save_damage(&parts.log, indexes.into_iter().collect()).await;
     }
 
     /// After a start, verify the bodies that were known to be damaged, and report those that still are.
-    pub(super) async fn load_known(&self, parts: &Parts) {
-        for index in load_damage(&parts.log).await {
+    pub(super) async fn verify_saved(&self, parts: &Parts) {
+        let saved = self.unverified.lock().await.clone();
+        for index in saved {
             // Only a state that has applied the entry tells whether a file needs its body.
             let _ = parts.published.watch().wait_for(|applied| *applied >= index).await;
             // `finding_of` verifies the body, and returns `None` if it is intact.
             if let Some(finding) = finding_of(parts, index).await {
                 self.known.lock().insert(index, finding);
             }
+            self.unverified.lock().await.remove(&index);
         }
     }
 

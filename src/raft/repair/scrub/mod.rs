@@ -29,10 +29,11 @@ use crate::parts::Parts;
 use crate::storage::machine::Raft;
 use futures_util::TryFutureExt;
 use handle::PassRequest;
+use keelfs_fs::LogIndex;
 use pass::{Pass, PassKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 /// The time from the start of the process to the first daily pass. A pass that the restart has interrupted does not
 /// wait, but continues at once.
@@ -44,11 +45,15 @@ const REQUESTS_MAX: usize = 4;
 
 /// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
 /// rate of 0, there is no daily pass.
-pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
+///
+/// `saved_damage` lists the bodies that were known to be damaged before this start. The handle must have that list from
+/// its beginning, because a pass or a failed read overwrites the list on disk.
+pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64, saved_damage: Vec<LogIndex>) -> ScrubHandle {
     let (requests, queue) = mpsc::channel(REQUESTS_MAX);
     let handle = ScrubHandle {
         status: Arc::default(),
         known: Arc::default(),
+        unverified: Arc::new(Mutex::new(saved_damage.into_iter().collect())),
         unrepaired: Arc::default(),
         lost: Arc::default(),
         progress: Arc::default(),
@@ -59,10 +64,10 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let shared = handle.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         // Besides the passes, this task puts two kinds of earlier damage into the status. `report_lost` reports the
-        // bodies that `keelfs recover` has found missing. `load_known` verifies the bodies that were known to be
+        // bodies that `keelfs recover` has found missing. `verify_saved` verifies the bodies that were known to be
         // damaged before this start.
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
-        futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, queue))
+        futures_util::join!(lost, shared.verify_saved(&parts), run(&raft, &parts, &shared, rate, queue))
     }));
     handle
 }
