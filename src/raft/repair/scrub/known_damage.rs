@@ -44,7 +44,7 @@ impl ScrubHandle {
 
     /// Save the list, including the bodies that are still to be verified: a pass can end before that is done.
     async fn save_known(&self, parts: &Parts) {
-        // The lock is held during the write, so that an older list cannot overwrite a newer one.
+        // The lock is held during the write, so that saves reach the disk in order, unless one of them is cancelled.
         let unverified = self.unverified.lock().await;
         let mut indexes = unverified.clone();
         indexes.extend(self.known.lock().keys());
