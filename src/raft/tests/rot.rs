@@ -335,7 +335,7 @@ async fn a_scrub_keeps_the_saved_damage_that_the_start_has_not_verified_yet() {
     cluster.agree().await;
     cluster.rot(1, &noise(1, 3000)[1000..]);
 
-    // The intact body leaves the list with the first pass after its check.
+    // The node verifies the intact body in the background. The first pass after that saves the list without this body.
     let log = cluster.replica(1).parts.log.clone();
     let deadline = Instant::now() + PATIENCE;
     while load_damage(&log).await.contains(&intact) {

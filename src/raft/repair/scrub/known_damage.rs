@@ -42,7 +42,8 @@ impl ScrubHandle {
         }
     }
 
-    /// Save the list, including the bodies that are still to be verified: a pass can end before that is done.
+    /// Save the list. A pass can end before [`Self::verify_saved`] has verified all bodies from before this start, so
+    /// the unverified bodies are saved too.
     async fn save_known(&self, parts: &Parts) {
         // The lock is held during the write, so that saves reach the disk in order, unless one of them is cancelled.
         let unverified = self.unverified.lock().await;
