@@ -42,7 +42,7 @@ jobs:
           [[ $version =~ ^[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "[workspace.package] in Cargo.toml has no version of the form X.Y.Z"
           if [[ $GITHUB_REF == refs/tags/* ]]; then
             [ "$GITHUB_REF" = "refs/tags/v$version" ] || fail "the tag is $GITHUB_REF_NAME, but Cargo.toml has the version $version"
-            grep --quiet --fixed-strings --line-regexp "## $version" docs/releases.md || fail "docs/releases.md has no section $version"
+            grep --quiet --fixed-strings --line-regexp "## $version" CHANGELOG.md || fail "CHANGELOG.md has no section $version"
           fi
           echo "version=$version" >>"$GITHUB_OUTPUT"
 
@@ -185,13 +185,13 @@ jobs:
         with:
           pattern: keelfs-*
           merge-multiple: true
-      - name: Take the notes from docs/releases.md
+      - name: Take the notes from CHANGELOG.md
         run: |
-          docs=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs
-          # In the notes of a release, GitHub shows each line break, and relative links do not start at docs.
-          awk -v heading="## $VERSION" '/^## / { is_wanted = ($0 == heading); next } is_wanted' docs/releases.md |
-            sed --null-data --regexp-extended "s|\n  | |g; s|\]\(([^):]+)\)|]($docs/\1)|g" >notes.md
-          printf '\nBefore you upgrade, read [Upgrades](%s/upgrades.md).\n' "$docs" >>notes.md
+          top=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
+          # In the notes of a release, GitHub shows each line break, and relative links do not start at the top.
+          awk -v heading="## $VERSION" '/^## / { is_wanted = ($0 == heading); next } is_wanted' CHANGELOG.md |
+            sed --null-data --regexp-extended "s|\n  | |g; s|\]\(([^):]+)\)|]($top/\1)|g" >notes.md
+          printf '\nBefore you upgrade, read [Upgrades](%s/docs/upgrades.md).\n' "$top" >>notes.md
       - name: Attach the packages and their checksums
         env:
           GH_TOKEN: ${{ github.token }}

@@ -3,6 +3,6 @@
 
 # copy_manual DIRECTORY: the copy keeps the layout of the source, so that its relative links work.
 copy_manual() {
-    local parts=(README.md SEMANTICS.md CONTRIBUTING.md LICENSE docs contrib tests/FAULTS.md)
+    local parts=(README.md CHANGELOG.md SEMANTICS.md CONTRIBUTING.md LICENSE docs contrib tests/FAULTS.md)
     tar -c -C "$root" --mode=u=rwX,go=rX,a-s "${parts[@]}" | tar -x -C "$1" --no-same-owner
 }

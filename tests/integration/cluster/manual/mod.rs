@@ -51,7 +51,7 @@ pub fn pages() -> impl Iterator<Item = String> {
 fn all_pages() -> impl Iterator<Item = String> {
     let of_tests = ["chaos", "integration/kernel", "machines", "posix", "sim"];
     let of_tests = of_tests.map(|folder| format!("tests/{folder}/README.md"));
-    pages().chain(["README.md", "SEMANTICS.md", "CONTRIBUTING.md"].map(str::to_owned)).chain(of_tests)
+    pages().chain(["README.md", "CHANGELOG.md", "SEMANTICS.md", "CONTRIBUTING.md"].map(str::to_owned)).chain(of_tests)
 }
 
 /// The code blocks in this language, in order.
