@@ -17,7 +17,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Shows the progress until the future is dropped. A client, which has no node, shows nothing.
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
-    let Some(node) = node else { return std::future::pending().await };
+    let Some(node) = node else { std::future::pending().await };
     // This line is updated in place, and appears only on a terminal.
     let mut terminal_line = Progress::new();
     let mut next_line_at = Instant::now();
