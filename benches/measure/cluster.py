@@ -101,6 +101,7 @@ class Cluster:
         point = self.directory / f"mnt-{node}"
         point.mkdir()
         command = [*self.hosts[node].enter, self.program, "mount", self.addresses[node], point, *self.client_keys]
+        command += ["-o", "nosharecache"]
         if writes_behind:
             command += ["-o", "write-behind"]
         self.mounts[point] = start(f"{point}.log", *command)

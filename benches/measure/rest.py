@@ -41,7 +41,7 @@ def start_idle_cluster(program: str) -> str:
     cluster = Cluster(program, [LOOPBACK] * 3, disks={1: disk})
     for node, address in cluster.addresses.items():
         point = new_directory("mount")
-        start(cluster.directory / f"mount-{node}.log", program, "mount", address, point)
+        start(cluster.directory / f"mount-{node}.log", program, "mount", address, point, "-o", "nosharecache")
         wait_for("the mount of keelfs", point.is_mount)
         (point / str(node)).write_text("text")
     return Path(run("findmnt", "--noheadings", "--output=SOURCE", disk).strip()).name

@@ -57,7 +57,7 @@ pub use lock::{Lock, LockOptions};
 pub use metadata::{DirEntry, Metadata};
 pub use read::{Contents, Reader};
 pub use schedule::Schedule;
-pub(crate) use snapshot::{Existing, OptionNames, SNAPSHOTS_RISK};
+pub(crate) use snapshot::{Existing, OptionNames};
 pub use snapshot::{FileVersion, RestoreOptions, Snapshot, SnapshotUsage};
 pub use transaction::{Committed, Transaction};
 pub use watch::{Event, EventKind, WatchOptions, Watcher};

@@ -22,10 +22,6 @@ use futures_util::future::try_join_all;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// What an administrator must know before the first snapshot.
-pub const SNAPSHOTS_RISK: &str = "the owner of a directory can read its .snapshots, so a web server may send \
-                                  deleted files, except on mounts with snapshots=root";
-
 /// The whole tree as it was at one entry of the log, without the files that expire or are ephemeral.
 ///
 /// It never changes. Once it is deleted, its methods fail with [`ErrorKind::NotFound`].

@@ -220,7 +220,8 @@ impl Cluster {
         let notify = if id == 2 { ",notify" } else { "" };
         // No fault lasts so long, so no change may be lost.
         let behind = if self.setup.write_behind { ",write-behind=2min" } else { "" };
-        let options = format!("timeout={}s,consistency={consistency}{notify}{behind}", self.setup.timeout_s);
+        let options =
+            format!("soft,nosharecache,timeout={}s,consistency={consistency}{notify}{behind}", self.setup.timeout_s);
         let words = ["mount".into(), nodes.join(","), path.display().to_string(), "-o".into(), options];
         self.node_mut(id).mounting = Some(self.spawn(id, "mount", &words, false)?);
         // Another process checks the mount, because the check hangs if the mount does.

@@ -80,6 +80,8 @@ impl Cluster {
         if cluster.mounts.is_empty() {
             arguments.push("--no-mount".into());
         }
+        // Each mount of a test stands for a machine.
+        arguments.extend(words(&["-o", "nosharecache"]));
         arguments.extend(mount_options().iter().flat_map(|options| words(&["-o", options])));
         arguments.extend(words(more));
         println!("start {nodes} nodes in {}, mounts {:?}", cluster.root.path().display(), cluster.mounts.keys());
@@ -101,7 +103,7 @@ impl Cluster {
         let mut command = keelfs();
         command.args(["mount", &self.address(node)]).arg(&point);
         command.args(mount_options().iter().flat_map(|more| ["-o", more]));
-        command.args(["-o", options, "--background", "--log"]).arg(point.with_extension("log"));
+        command.args(["-o", "nosharecache", "-o", options, "--background", "--log"]).arg(point.with_extension("log"));
         run(&mut command, None, PATIENCE).expect_success();
         ManualMount(point)
     }

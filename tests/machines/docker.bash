@@ -122,9 +122,9 @@ check_container_options() {
     on keel1 keelfs snapshot create first >>installation
     for machine in "${machines[@]}"; do
         on "$machine" grep -q ' /srv/shared .*max_read=2147483647' /proc/mounts || violation "$machine does not write behind"
-        sees_snapshots "$machine" 0 || violation "root in a container on $machine finds no snapshots"
-        if sees_snapshots "$machine" 1000; then
-            violation "the owner of a volume finds its snapshots on $machine"
+        on "$machine" test -d /srv/shared/app/.snapshots || violation "root on $machine finds no snapshots"
+        if sees_snapshots "$machine" 0 || sees_snapshots "$machine" 1000; then
+            violation "a container finds the snapshots of its volume on $machine"
         fi
     done
 }

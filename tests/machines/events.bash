@@ -7,7 +7,7 @@ declare -A mount_options=([keel1]=rw [keel2]=rw [keel3]=rw [web]=rw)
 wait_and_restart() {
     local machine
     for machine; do
-        mount_options[$machine]+=,hard,restart
+        mount_options[$machine]+=,restart
     done
 }
 

@@ -18,7 +18,7 @@ Mount options for access:
   allow_dev              Let programs open device nodes (root only)
   allow_suid             Honour set-user-ID bits and file capabilities (root only)
   noallow_other          Only the user who mounts can use the mount
-  snapshots=WHO          Who can enter .snapshots: owner (default), root, all or off
+  snapshots=WHO          Who can enter .snapshots: root (default), owner, all or off
   ro_attributes          Make the extended attributes of keelfs read-only
   context=LABEL          SELinux label of all files (root only)
   fscontext=LABEL        SELinux label of the file system (root only)
@@ -36,8 +36,8 @@ Mount options for reading and writing:
   notify                 Let inotify report the changes of other machines too
 
 Mount options for outages:
-  soft                   Without a majority, operations fail after the timeout (default)
-  hard                   Operations wait until the majority is back
+  hard                   Without a majority, operations wait until it is back (default)
+  soft                   They fail after the timeout, and programs may take files for missing
   timeout=TIME           How long a soft call, or an unmount, waits for a majority [default: 30s]
   restart                Restart containers and listed services that have lost locks or changes
   norestart              Do not restart them (default)
@@ -50,6 +50,7 @@ Mount options for outages:
 Other mount options:
   metrics=ADDRESS        Serve the mount's metrics at this address
   metrics_password=FILE  Protect the metrics with the password in this file
+  nosharecache           Allow a second mount of the same files; cp and mv between the two can destroy a file
   fsname=NAME            The name in the first column of df
 
 Example:

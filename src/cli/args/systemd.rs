@@ -16,6 +16,8 @@ pub enum SystemdCommand {
         #[arg(long, default_value = "5m", value_parser = super::values::duration)]
         timeout: Duration,
     },
+    /// After an upgrade of the package: name the lines of /etc/fstab that the next boot would refuse
+    CheckFstab,
     /// After the node has ended: disable its service, if the cluster has removed the node
     Stopped,
     /// Mount the lines of /etc/fstab again whenever the process of their mount is killed; start what has failed

@@ -9,6 +9,7 @@ use super::recover;
 use crate::cli::args::StartArgs;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
+use crate::fuse::MountOptions;
 use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
 use crate::machine::cluster::start::{
     bring_up, check_directory, check_mount_point, create, remount, take_root_directory, with_running_nodes,
@@ -82,12 +83,15 @@ fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
 fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
     let wanted = &cluster.config.mount_options;
     let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
+    // With several mounts, keelfs itself adds `nosharecache`, which is no difference.
+    let comparable =
+        |options: &[String]| mount_options(options).map(|parsed| MountOptions { may_overlap: false, ..parsed });
     let mut is_outdated = false;
     for (id, path) in &mounts {
         let given = mount_server(cluster, path).and_then(|server| server.option("-o"));
         let options = given.map_or("defaults".into(), |given| given.to_string_lossy().into_owned());
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
-        is_outdated |= mount_options(&[options]) != mount_options(wanted);
+        is_outdated |= comparable(&[options]) != comparable(wanted);
     }
     // If `wanted` is empty, the user has never given `-o`, so the warning has no option to name. Even `-o defaults` is
     // saved in `wanted`.

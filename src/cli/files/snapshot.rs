@@ -7,10 +7,10 @@ use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, Snapsh
 use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
 use crate::cli::{paths, resolve};
 use crate::client::{
-    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
-    Snapshot, TreePath,
+    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, Schedule, Snapshot,
+    TreePath,
 };
-use crate::fs::{ClientKind, FileKind};
+use crate::fs::FileKind;
 use crate::machine::console::{self, Progress};
 use crate::machine::error::ExitResult;
 use crate::machine::remote::Remote;
@@ -45,7 +45,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
 
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {
-            let index = with_first_warning(tree, tree.create_snapshot(&args.name)).await?;
+            let index = tree.create_snapshot(&args.name).await?;
             output.show(&json!({ "name": args.name, "index": index }), || index.to_string())
         }
         Delete(args) => {
@@ -87,32 +87,6 @@ async fn check_restore_paths(
         access::check(remote, given, target, Change::Restore).await?;
     }
     Ok(())
-}
-
-/// Runs `change`, which creates a snapshot or a schedule. If the cluster had no snapshot before, and users other than
-/// root may be able to read snapshots, a warning follows: a snapshot also shows files that were deleted since.
-async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let is_first = tree.snapshots().await?.is_empty();
-    let changed = change.await?;
-    if is_first {
-        // The activity lists the clients with their mount options. Nodes of earlier releases do not report it, and then
-        // no client is known.
-        let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
-        if may_expose_snapshots(activity.clients.iter().map(|client| &client.kind)) {
-            console::warn(SNAPSHOTS_RISK);
-        }
-    }
-    Ok(changed)
-}
-
-/// Whether a mount may show snapshots to users other than root. If no mount is known, the result is `true`, because a
-/// mount with the default options does.
-fn may_expose_snapshots<'a>(clients: impl Iterator<Item = &'a ClientKind>) -> bool {
-    let restricts = |option: &str| matches!(option, "snapshots=root" | "snapshots=off");
-    let is_restricted =
-        |kind: &ClientKind| matches!(kind, ClientKind::Mount(mount) if mount.options.split(',').any(restricts));
-    let mut mounts = clients.filter(|kind| **kind != ClientKind::Other).peekable();
-    mounts.peek().is_none() || !mounts.all(is_restricted)
 }
 
 /// A row of `snapshot list`. The sizes are `None` if the certificate does not allow asking for them.
@@ -316,7 +290,7 @@ async fn restored_paths(
 /// `snapshot schedule`: sets or removes the named schedule, if there is a name, and then lists all schedules.
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitResult {
     match (&args.name, args.every.zip(args.keep)) {
-        (Some(name), Some((every, keep))) => with_first_warning(tree, tree.set_schedule(name, every, keep)).await?,
+        (Some(name), Some((every, keep))) => tree.set_schedule(name, every, keep).await?,
         (Some(name), None) if args.off => tree.remove_schedule(name).await?,
         _ => {}
     }
@@ -353,23 +327,4 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
         [file.version().to_string(), size, rfc3339(file.0.mtime), found_in]
     });
     output.show(&objects.collect::<Value>(), || columns(["VERSION", "SIZE", "MODIFIED", "IN"], rows.collect()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fs::MountProfile;
-
-    #[test]
-    fn the_first_snapshot_warns_unless_all_mounts_restrict_it() {
-        let mount =
-            |options: &str| ClientKind::Mount(MountProfile { release: "0.7.0".into(), options: options.into() });
-        assert!(!may_expose_snapshots(
-            [mount("hard,snapshots=root"), mount("snapshots=off"), ClientKind::Other].iter()
-        ));
-        assert!(may_expose_snapshots([ClientKind::Other].iter()));
-        for open in [mount(""), mount("snapshots=all"), ClientKind::OldMount, ClientKind::UnknownMount] {
-            assert!(may_expose_snapshots([mount("snapshots=root"), open].iter()));
-        }
-    }
 }

@@ -36,7 +36,6 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
         match serde_json::from_str(&line).context(what)? {
             MountProgress::Mounted => return show(args, dir, &child, &log, output),
             MountProgress::Waiting(why) => warn(&format!("{why}; trying again")),
-            MountProgress::Warning(text) => warn(&text),
             // The child has not mounted yet. It keeps trying, but sends no further reports.
             MountProgress::Leaving(why) => return still_trying(dir, &why, retry, &log),
             MountProgress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),

@@ -3,7 +3,10 @@
 use crate::cli::args::SystemdCommand;
 use crate::cli::find;
 use crate::cli::output::Output;
+use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
+use crate::machine::host::fstab::FSTAB;
+use crate::machine::mount::next_boot;
 use crate::machine::process::runtime::block_on;
 use crate::machine::systemd::{generator, remount, retire_if_removed, shutdown};
 use crate::machine::turn::restart;
@@ -17,6 +20,14 @@ pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
             let show_step = |step: &str| _ = output.print_text(&format!("keelfs: {step}"));
             block_on(restart::run(timeout, &show_step))
         }
+        // After an upgrade too. Running mounts keep their release, so only a later boot would show a refusal.
+        SystemdCommand::CheckFstab => block_on(async {
+            let overlaps = next_boot::overlaps(&find::node_of_package()?).await;
+            for failure in next_boot::bad_options().into_iter().chain(overlaps) {
+                warn(&format!("correct {FSTAB}: {failure}"));
+            }
+            Ok(())
+        }),
         // After the node's service has stopped: disables the service if the node has left its cluster.
         SystemdCommand::Stopped => retire_if_removed(&find::node_of_package()?),
         // Mounts a line of `/etc/fstab` again whenever the process of its mount is killed.

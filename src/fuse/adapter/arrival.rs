@@ -1,7 +1,7 @@
 //! Creates the context of a request that has arrived: who has sent it, and how long it may take.
 //!
-//! A call usually waits for the cluster until the mount's `timeout`. With the mount option `hard`, calls have no
-//! deadline, and so wait through an *outage*, during which the majority is lost.
+//! By default (`hard`), calls have no deadline, and so wait through an *outage*, during which the majority is lost.
+//! With the mount option `soft`, a call waits for the cluster until the mount's `timeout`.
 //!
 //! A request usually also shows that its thread has processed the previous reply. The mount needs to know that to keep
 //! the kernel's cache correct: a reply takes effect in that cache only when the thread that asked for it runs again,

@@ -34,7 +34,8 @@ pub struct MountInfo {
     /// other namespaces can reach it.
     pub is_linked: bool,
     pub fs_type: String,
-    writes_behind: bool,
+    /// The options of the file system, separated by commas: `rw,user_id=0,allow_other`.
+    fs_options: String,
 }
 
 impl MountInfo {
@@ -51,6 +52,15 @@ impl MountInfo {
         self.fs_type == FILE_SYSTEM_TYPE
     }
 
+    /// Whether the kernel lets this user into this FUSE mount.
+    pub fn admits(&self, uid: u32) -> bool {
+        self.has_fs_option("allow_other") || self.has_fs_option(&format!("user_id={uid}"))
+    }
+
+    fn has_fs_option(&self, option: &str) -> bool {
+        self.fs_options.split(',').any(|own| own == option)
+    }
+
     /// Parse a line such as `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`.
     fn parse(line: &[u8]) -> Option<MountInfo> {
         let text = String::from_utf8_lossy;
@@ -60,7 +70,6 @@ impl MountInfo {
         let dash = rest.iter().position(|field| *field == b"-")?;
         let tags = &rest[..dash];
         let after_dash = &rest[dash + 1..];
-        let fs_type = text(after_dash.first()?);
         Some(MountInfo {
             id: text(id).parse().ok()?,
             parent: text(parent).parse().ok()?,
@@ -69,9 +78,8 @@ impl MountInfo {
             path: unescape(path),
             flags: text(flags).into(),
             is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
-            // The last field has the options of the file system.
-            writes_behind: fs_type == FILE_SYSTEM_TYPE && text(after_dash.last()?).contains(WRITE_BEHIND_MARK),
-            fs_type: fs_type.into(),
+            fs_type: text(after_dash.first()?).into(),
+            fs_options: text(after_dash.last()?).into(),
         })
     }
 }
@@ -111,8 +119,9 @@ impl MountEntry {
 impl From<MountInfo> for MountEntry {
     fn from(mount: MountInfo) -> MountEntry {
         let (major, minor) = mount.device;
+        let writes_behind = mount.is_ours() && mount.has_fs_option(WRITE_BEHIND_MARK);
         let mut options = mount.flags;
-        if mount.writes_behind {
+        if writes_behind {
             options.push_str(",write-behind");
         }
         MountEntry { device: format!("{major}:{minor}"), path: mount.path, fs_type: mount.fs_type, options }

@@ -3,8 +3,9 @@
 //!
 //! The crate `fuse` answers the kernel's requests. Everything around that is here:
 //!
-//! * **Before the mount**, [`points`] checks the mount point. [`guard`] makes that directory inaccessible, so that
-//!   programs cannot write to the local disk while nothing is mounted.
+//! * **Before the mount**, [`points`] checks the mount point, and [`overlap`] the other mounts. [`guard`] makes the
+//!   directory inaccessible, so that programs cannot write to the local disk while nothing is mounted.
+//!   [`next_boot`] predicts refusals.
 //! * **The process** of a mount runs [`serving`]. Either a user starts that process, and learns the result through
 //!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
 //! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. For example, when the
@@ -19,6 +20,7 @@ pub mod dead_mounts;
 pub mod guard;
 mod incidents;
 pub mod metrics;
+pub mod next_boot;
 pub mod options;
 pub mod overlap;
 pub mod parent;

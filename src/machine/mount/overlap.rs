@@ -1,7 +1,7 @@
-//! Lets each mount announce what it shows, and finds other mounts on this machine that show the same files.
+//! Lets each mount announce what it shows, and refuses a mount that *overlaps* another: that shows the same files.
 //!
 //! The kernel takes two mounts of the same tree for two file systems. So `cp` from one mount to the other does not
-//! notice that it copies a file onto itself, and empties the file. A new mount therefore warns of such an overlap.
+//! notice that it copies a file onto itself, and empties the file, and `mv` deletes it.
 //!
 //! The kernel's table of mounts does not say which cluster and directory a mount shows, and asking a mount may block.
 //! So the process of each mount *announces* that: it holds an abstract Unix socket named `keelfs/DEVICE/DIRECTORY`.
@@ -9,83 +9,162 @@
 //! such as `0:52`, by which other processes find the mount point in the kernel's table.
 //!
 //! Nobody sends to the socket. Other processes only read its name in `/proc/net/unix`. The socket vanishes with its
-//! process, so it also shows that the mount's process runs.
+//! process, so it also shows that the mount's process runs, and answers the kernel. A mount that still waits for its
+//! cluster has only a *claim*: a socket whose name begins with `keelfs-claim` instead.
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
 use crate::fuse::table::{self, parse_device};
-use crate::machine::host::mount_table::Device;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::mount_table::{Device, MountTable};
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How many components of a path are announced, because the name of a socket has only 107 bytes. Directories that
 /// differ only deeper than this count as the same.
 const DEPTH_MAX: usize = 12;
+/// The first parts of the names of sockets.
+const ANNOUNCEMENT: &str = "keelfs";
+const CLAIM: &str = "keelfs-claim";
+/// The `DIRECTORY` of a mount with the option `nosharecache`. No hash begins like this, so no other mount is refused
+/// because of this one, whichever of the two is made first.
+const OVERLAPS_NOTHING: &str = "nosharecache";
+/// How long a mount waits while another one is being made. The limit keeps a stopped process from blocking all mounts.
+const MOUNTING_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A directory of a cluster that this process has mounted.
-pub struct MountedDirectory<'a> {
+/// A directory of a cluster, and the place where it is or will be mounted.
+#[derive(Clone)]
+pub struct MountedDirectory {
+    cluster: Uuid,
     /// The `DIRECTORY` in the socket's name: a short hash of the cluster's id, followed by one for each component of
     /// the path. So the text for a directory begins with the text for its parent.
     hashed_path: String,
     /// The mount point.
-    at: &'a Path,
+    at: PathBuf,
 }
 
-impl MountedDirectory<'_> {
-    /// `path` begins at the root of the tree.
-    pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> MountedDirectory<'a> {
-        let components = path.split(|byte| *byte == b'/').filter(|component| !matches!(*component, b"" | b"."));
-        let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.take(DEPTH_MAX));
+impl MountedDirectory {
+    /// `scope` is the directory of a scoped certificate, or empty. `path` begins there.
+    pub fn new(cluster: Uuid, scope: &[u8], path: &str, at: &Path) -> MountedDirectory {
+        let components = [components(scope), components(path.as_bytes())].concat();
+        let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.into_iter().take(DEPTH_MAX));
         // Keep the top 24 bits of each hash, as six hex digits.
-        MountedDirectory { hashed_path: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
+        let hashed_path = parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect();
+        MountedDirectory { cluster, hashed_path, at: at.into() }
     }
 
-    /// Creates the socket of this mount. Other processes find the mount as long as the result exists.
+    /// The same directory for a mount with the option `nosharecache`.
+    pub fn allowing_overlaps(self) -> MountedDirectory {
+        MountedDirectory { hashed_path: OVERLAPS_NOTHING.into(), ..self }
+    }
+
+    /// Calls `mount`, unless another mount overlaps this one. The claim lasts as long as the returned socket exists.
+    pub fn claim<T>(&self, mount: impl FnOnce() -> ExitResult<T>) -> ExitResult<(T, Option<UnixDatagram>)> {
+        // A boot makes its mounts at the same time, and neither would find the other.
+        let _mounting = self.wait_for_other_mounts();
+        self.check()?;
+        let mounted = mount()?;
+        Ok((mounted, self.socket(CLAIM)))
+    }
+
+    /// Announces the mount, for as long as the result exists.
     pub fn announce(&self) -> Option<UnixDatagram> {
-        let name = format!("keelfs/{}/{}", table::mounted_at(self.at)?.device, self.hashed_path);
-        UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()
+        self.socket(ANNOUNCEMENT)
     }
 
-    /// A warning, if another mount shows some of the same files.
-    pub fn warning(&self) -> Option<String> {
-        let sockets = std::fs::read("/proc/net/unix").ok()?;
-        let mounts = table::mounts();
-        let overlapping = |line: &str| -> Option<PathBuf> {
-            let Announcement { device, hashed_path } = Announcement::parse(line)?;
-            let mount = mounts.iter().find(|mount| mount.is_ours() && mount.device == device)?;
-            (mount.path != self.at && self.overlaps(hashed_path)).then(|| mount.path.clone())
-        };
-        let other = String::from_utf8_lossy(&sockets).lines().find_map(overlapping)?;
-        Some(format!(
-            "{} and {} show the same files, but programs take them for different ones: `cp` of a file onto itself through the \
-             other mount empties it; use one mount, and `mount --bind` for other places",
-            self.at.display(),
-            other.display()
-        ))
+    /// Fails if a mount overlaps this one. The private mount of another user does not count, because this user's
+    /// programs cannot reach it.
+    fn check(&self) -> ExitResult {
+        let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+        let sockets = String::from_utf8_lossy(&sockets);
+        let others = sockets
+            .lines()
+            .filter_map(|line| Announcement::parse(line, ANNOUNCEMENT).or(Announcement::parse(line, CLAIM)));
+        let devices: Vec<Device> =
+            others.filter(|other| self.overlaps(other.hashed_path)).map(|other| other.device).collect();
+
+        let user = rustix::process::geteuid().as_raw();
+        let MountTable(mut mounts) = MountTable::own();
+        mounts.retain(|mount| mount.is_ours() && devices.contains(&mount.device) && mount.admits(user));
+        match mounts.iter().find(|mount| mount.path != self.at) {
+            Some(other) => Err(refusal(&other.path)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if this mount would be refused after `other` has been made.
+    pub fn check_beside(&self, other: &MountedDirectory) -> ExitResult {
+        if self.at != other.at && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
     }
 
     /// Whether this directory contains the directory with the hashed path `other`, or is contained in it.
     fn overlaps(&self, other: &str) -> bool {
-        self.hashed_path.starts_with(other) || other.starts_with(&self.hashed_path)
+        let is_nested = self.hashed_path.starts_with(other) || other.starts_with(&self.hashed_path);
+        is_nested && other != OVERLAPS_NOTHING
     }
+
+    /// Waits until no other process is mounting this cluster. Others then wait until the result is dropped.
+    fn wait_for_other_mounts(&self) -> Option<UnixDatagram> {
+        let deadline = Instant::now() + MOUNTING_TIMEOUT;
+        loop {
+            match bind(&format!("keelfs-mounting/{}", self.cluster)) {
+                Err(why) if why.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+                    std::thread::sleep(POLL_INTERVAL)
+                }
+                bound => return bound.ok(),
+            }
+        }
+    }
+
+    fn socket(&self, kind: &str) -> Option<UnixDatagram> {
+        bind(&format!("{kind}/{}/{}", table::mounted_at(&self.at)?.device, self.hashed_path)).ok()
+    }
+}
+
+/// The names in a path, which has no symbolic links.
+fn components(path: &[u8]) -> Vec<&[u8]> {
+    let mut names = Vec::new();
+    for component in path.split(|byte| *byte == b'/') {
+        match component {
+            b"" | b"." => {}
+            b".." => _ = names.pop(),
+            name => names.push(name),
+        }
+    }
+    names
+}
+
+fn bind(name: &str) -> std::io::Result<UnixDatagram> {
+    UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?)
+}
+
+fn refusal(other: &Path) -> ExitError {
+    ExitError::failed(format!(
+        "{} shows the same files, and `mv` or `cp` of a file onto itself through two mounts would destroy it; use one \
+         mount, and `mount --bind` for other places, or accept that risk with the option nosharecache",
+        other.display()
+    ))
 }
 
 /// The two parts of the name of a mount's socket.
 struct Announcement<'a> {
-    device: &'a str,
+    device: Device,
     hashed_path: &'a str,
 }
 
 impl Announcement<'_> {
-    /// Parses a line of `/proc/net/unix`. `None`: it is another socket.
-    fn parse(line: &str) -> Option<Announcement<'_>> {
-        let (_, name) = line.split_once(" @keelfs/")?;
+    /// Parses a line of `/proc/net/unix`. `None`: it is another socket than of this `kind`.
+    fn parse<'a>(line: &'a str, kind: &str) -> Option<Announcement<'a>> {
+        let (_, name) = line.split_once(&format!(" @{kind}/"))?;
         let (device, hashed_path) = name.split_once('/')?;
-        Some(Announcement { device, hashed_path })
+        Some(Announcement { device: parse_device(device)?, hashed_path })
     }
 }
 
@@ -97,7 +176,7 @@ pub fn is_announced(mount: &table::MountEntry) -> bool {
 /// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.
 pub fn announced_devices() -> BTreeSet<Device> {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
-    let device = |line: &str| parse_device(Announcement::parse(line)?.device);
+    let device = |line: &str| Some(Announcement::parse(line, ANNOUNCEMENT)?.device);
     String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
@@ -105,7 +184,7 @@ pub fn announced_devices() -> BTreeSet<Device> {
 /// would not be enough: after a lazy unmount, several processes name the same mount point.
 pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
-    let name = format!(" @keelfs/{}/", mount.device);
+    let name = format!(" @{ANNOUNCEMENT}/{}/", mount.device);
     let sockets = String::from_utf8_lossy(&sockets);
     // The inode of a socket is the field before its name.
     let Some((before_name, _)) = sockets.lines().find_map(|line| line.split_once(&name)) else { return false };
@@ -123,9 +202,11 @@ mod tests {
     #[test]
     fn a_directory_overlaps_those_above_and_below_it_in_the_same_cluster() {
         let mounted =
-            |cluster, path: &str| MountedDirectory::new(Uuid::from_u128(cluster), path.as_bytes(), Path::new("/mnt"));
+            |cluster, path: &str| MountedDirectory::new(Uuid::from_u128(cluster), b"", path, Path::new("/mnt"));
         let overlaps = |cluster, path| mounted(1, "/team/web").overlaps(&mounted(cluster, path).hashed_path);
-        assert!(["/", "/team", "//team/./web/", "/team/web/old"].iter().all(|path| overlaps(1, path)));
+        assert!(
+            ["/", "/team", "//team/./web/", "/team/web/old", "/../mail/../team"].iter().all(|path| overlaps(1, path))
+        );
         assert!(!overlaps(1, "/team/web2") && !overlaps(1, "/web") && !overlaps(2, "/team/web"));
     }
 }

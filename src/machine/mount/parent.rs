@@ -23,8 +23,6 @@ pub enum MountProgress {
     Leaving(String),
     /// The serving process ends without a mount, for this reason.
     Failed(String),
-    /// A warning for the user, for example that another mount shows the same files.
-    Warning(String),
 }
 
 /// The process that started this one, if it waits for progress reports.
@@ -42,12 +40,6 @@ impl Parent {
     /// Report why there is no mount yet.
     pub fn waiting(&self, why: &str) -> ExitResult {
         if self.waits { send(&MountProgress::Waiting(why.into())) } else { Ok(()) }
-    }
-
-    /// Log a warning, and show it to the user who waits for the mount.
-    pub fn warn(&self, text: String) -> ExitResult {
-        tracing::warn!("{text}");
-        if self.waits { send(&MountProgress::Warning(text)) } else { Ok(()) }
     }
 
     /// Report that the mount is ready. This is the last report.

@@ -21,6 +21,7 @@ use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::host::mount_table::MountTable;
 use crate::machine::host::{self, units};
 use crate::machine::mount::metrics;
+use crate::machine::mount::next_boot;
 use crate::machine::mount::options::mount_options;
 use crate::machine::mount::points::{self, Found, Unmount};
 use crate::machine::process::children::{Daemon, Service};
@@ -121,7 +122,10 @@ impl Mounts {
             let remote = host::mounts::cluster_of(line, |nodes| local.keys_for(nodes), MAJORITY_TIMEOUT_LONG)?;
             check_cluster(&remote, &line.export().map_err(ExitError::failed)?.path).await?;
         }
-        Ok(())
+        match next_boot::overlaps(local).await.pop() {
+            Some(failure) => Err(ExitError::failed(failure)),
+            None => Ok(()),
+        }
     }
 
     /// Fails if another file system is mounted inside one of the mounts, which would prevent the unmount.

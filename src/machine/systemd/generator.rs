@@ -3,7 +3,7 @@
 //! For example, Docker must start after the mount, or its containers would get the empty local directory as a volume.
 //! keelfs does not edit such units. Instead, systemd runs the generator at each boot and reload, and the generator
 //! writes drop-ins such as `docker.service.d/keelfs.conf`. These units get one: the mount units of `/etc/fstab`, the
-//! node's unit, the units that use the mount, and VPNs.
+//! node's unit, the units that use the mount, VPNs, and updatedb.
 //!
 //! At shutdown, systemd stops units in the reverse order of their start. The *shutdown unit*,
 //! `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need until then is ordered
@@ -30,6 +30,9 @@ const VPNS: &str = "\
     openvpn@ openvpn-client@ openvpn-server@ snap.tailscale.tailscaled softether-vpnclient strongswan \
     strongswan-starter strongswan-swanctl tailscaled tinc tinc@ twingate vpncloud@ warp-svc wg-quick@ xl2tpd yggdrasil \
     zerotier-one";
+/// The services that index all files for locate(1). They skip other network file systems by a list in their own
+/// settings. In keelfs, they would read the whole tree on each machine, and wait through each outage.
+const INDEXERS: [&str; 3] = ["plocate-updatedb.service", "mlocate-updatedb.service", "updatedb.service"];
 
 /// Writes all drop-ins to the generator's output directory.
 pub fn generate(directory: &Path) -> ExitResult {
@@ -43,10 +46,17 @@ pub fn generate(directory: &Path) -> ExitResult {
     for line in fstab::lines() {
         add(directory, &manager::mount_unit(&line.target)?, &drop_in_of_mount(&line))?;
     }
-    // The node needs the disk with its data directory. In a unit file, a literal `%` is written twice.
+    // The node needs the disk with its data directory.
     if let Some(data) = settings::path_of_package("data") {
-        let path = data.to_string_lossy().replace('%', "%%");
-        add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
+        add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={}\n", quoted("", &data)))?;
+    }
+    let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
+    let points = Vec::from_iter(points);
+    for point in &points {
+        for indexer in INDEXERS {
+            // With the prefix `-`, a missing path is no error.
+            add(directory, indexer, &format!("[Service]\nInaccessiblePaths={}\n", quoted("-", point)))?;
+        }
     }
 
     // Two kinds of units use the mount. The first are listed in `/etc/keelfs/containers`. The second count only on a
@@ -54,13 +64,17 @@ pub fn generate(directory: &Path) -> ExitResult {
     // names a mount point.
     let mut users = containers::units();
     if containers::are_chosen() {
-        let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
-        users.extend(quadlets::services_using(&Vec::from_iter(points)));
+        users.extend(quadlets::services_using(&points));
     }
     for unit in users {
         add(directory, &unit, &drop_in_of_user()?)?;
     }
     Ok(())
+}
+
+/// A path with its prefix, as one word of a unit file. There, a literal `%` is written twice.
+fn quoted(prefix: &str, path: &Path) -> String {
+    format!("{:?}", format!("{prefix}{}", path.display()).replace('%', "%%"))
 }
 
 /// Appends text to the drop-in of a unit.

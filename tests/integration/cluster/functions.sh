@@ -97,13 +97,13 @@ set_attribute() {
     setfattr -n "user.keelfs.$1" -v "$2" "$3"
 }
 
-# mounted NAME SOURCE OPTION…: mounts at the new directory NAME, with the log NAME.log.
+# mounted NAME SOURCE OPTION…: mounts at the new directory NAME, with the log NAME.log. The mount stands for another machine.
 mounted() {
     local name=$1 source=$2
     shift 2
     mkdir "$name"
     mounts+=("$PWD/$name")
-    keelfs mount "$source" "$name" --background --log "$name.log" "$@"
+    keelfs mount "$source" "$name" --background --log "$name.log" -o nosharecache "$@"
 }
 
 # unmounted NAME: unmounts. `keelfs doctor` of another test opens each mount for a moment, so this waits while the mount is busy.

@@ -29,6 +29,7 @@ fn the_package_is_installed_upgraded_and_purged() {
 
     run(include_str!("package/start.sh"));
     assert_eq!(run(include_str!("package/upgrade.sh")).stdout, "hello\n", "the mount and its open files survive");
+    run(include_str!("package/fstab.sh"));
     let purged = run(include_str!("package/purge.sh"));
     assert!(purged.stderr.contains("/var/lib/keelfs is kept"), "{}", purged.stderr);
 }

@@ -53,8 +53,20 @@ impl Mounts {
         fs::create_dir(&point).expect("a directory to mount at");
         let export = format!("{}:/{path}", self.cluster.address(node));
         let options = &format!("{options},{}", crate::common::mount_options().unwrap_or_default());
-        let words =
-            ["mount", &export, text(&point), "--tls", text(keys), "-o", options, "--background", "--log", text(&log)];
+        let words = [
+            "mount",
+            &export,
+            text(&point),
+            "--tls",
+            text(keys),
+            "-o",
+            "nosharecache",
+            "-o",
+            options,
+            "--background",
+            "--log",
+            text(&log),
+        ];
         self.cluster.keelfs(&words).expect_success();
         let top = Some(point.join(TOP)).filter(|top| top.exists()).unwrap_or(point.clone());
         Observer { kind, point, top }

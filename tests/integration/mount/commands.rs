@@ -136,7 +136,7 @@ fn programs_wait_in_a_mount_until_the_cluster_responds() {
 fn df_ends_on_a_node_that_boots_alone() {
     let mut cluster = Cluster::new();
     let (point, id, node) = (cluster.point("m"), cluster.id.to_string(), cluster.address.to_string());
-    cluster.spawn(&mut keelfs(&["mount", &node, text(&point), "--cluster", &id, "--at-once", "-o", "timeout=1s"]));
+    cluster.spawn(&mut keelfs(&["mount", &node, text(&point), "--cluster", &id, "--at-once", "-o", "soft,timeout=1s"]));
     wait_for("the mount", || mounted_at(&point));
     let df = cluster.spawn(Command::new("df").arg(&point).stderr(Stdio::null()));
     assert!(!wait_for("df", || df.try_wait().expect("its status")).success());
@@ -252,7 +252,9 @@ fn a_directory_of_the_tree_can_be_mounted() {
     let (code, messages) = helper(&cluster, &[&format!("{tree}srv/none"), text(&part)]);
     assert!(code == Some(32) && messages.contains("/srv/none"), "{code:?} {messages}");
     let (code, messages) = helper(&cluster, &[&format!("{tree}srv/web"), text(&part)]);
-    assert!(code == Some(0) && messages.contains(&format!("and {} show the same files", text(&all))), "{messages}");
+    assert!(code == Some(32) && messages.contains(&format!("{} shows the same files", text(&all))), "{messages}");
+    assert_eq!(mounted_at(&part), None);
+    assert_eq!(helper(&cluster, &[&format!("{tree}srv/web"), text(&part), "-o", "nosharecache"]).0, Some(0));
 
     fs::write(part.join("page"), "hello").expect("a file");
     fs::rename(part.join("page"), part.join("old/page")).expect("a rename");
@@ -267,6 +269,8 @@ fn a_directory_of_the_tree_can_be_mounted() {
     // Directories beside each other do not overlap.
     fs::create_dir(all.join("srv/mail")).expect("a directory");
     succeeds(&mut keelfs(&["umount", text(&all)]));
+    succeeds(&mut keelfs(&["umount", text(&part)]));
+    assert_eq!(helper(&cluster, &[&format!("{tree}srv/web"), text(&part)]).0, Some(0));
     let (code, messages) = helper(&cluster, &[&format!("{tree}srv/mail"), text(&all)]);
     assert_eq!(code, Some(0), "{messages}");
     if SHARED_MAPPINGS.is_missing() {
@@ -276,6 +280,37 @@ fn a_directory_of_the_tree_can_be_mounted() {
     }
     succeeds(&mut keelfs(&["umount", text(&part)]));
     succeeds(&mut keelfs(&["umount", text(&all)]));
+}
+
+/// Holds [V16].
+#[test]
+fn of_overlapping_mounts_that_start_together_one_is_made() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    let node = cluster.address.to_string();
+    let points = ["a", "b", "c", "d"].map(|name| cluster.point(name));
+    let start = |point: &PathBuf| {
+        let mut command = keelfs(&["mount", &node, text(point), "--background", "--log"]);
+        command.arg(point.with_extension("log")).stdin(Stdio::null()).spawn().expect("a process")
+    };
+    let ended = points.each_ref().map(start).map(|mut mount| mount.wait().expect("its status"));
+    let mounted: Vec<_> = points.iter().filter(|point| mounted_at(point).is_some()).collect();
+    assert_eq!((ended.iter().filter(|status| status.success()).count(), mounted.len()), (1, 1));
+    succeeds(&mut keelfs(&["umount", text(mounted[0])]));
+
+    // The mount beside a node counts before it has reached its cluster, and a mount with `nosharecache` never counts.
+    let id = cluster.id.to_string();
+    let beside_node = |nodes: &str, point: &Path| keelfs(&["mount", nodes, text(point), "--cluster", &id, "--at-once"]);
+    let (mut first, mut second) =
+        (beside_node(&free_address().to_string(), &points[1]), beside_node(&node, &points[2]));
+    assert_eq!(helper(&cluster, &[&format!("{node}:/"), text(&points[0]), "-o", "nosharecache"]).0, Some(0));
+    cluster.spawn(&mut first);
+    wait_for("the mount", || mounted_at(&points[1]));
+    let (code, messages) = cluster.run(&mut second);
+    assert!(code == Some(1) && messages.contains(&format!("{} shows the same files", text(&points[1]))), "{messages}");
+    for point in &points[..3] {
+        succeeds(&mut keelfs(&["umount", "--lazy", text(point)]));
+    }
 }
 
 #[test]

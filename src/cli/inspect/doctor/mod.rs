@@ -55,9 +55,12 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let keys = client::keys_directory(keys_of_flag_or_settings.as_deref())?;
     let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
 
-    let (machine, connections) =
-        tokio::join!(check_machine(local.clone(), data, keys), check_connections(args.remote, local));
-    let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
+    let (machine, overlaps, connections) = tokio::join!(
+        check_machine(local.clone(), data, keys),
+        mounts::check_overlaps(&local),
+        check_connections(args.remote, local.clone())
+    );
+    let mut findings = [machine, overlaps, connections].concat();
     drop_misleading(&mut findings, is_superseded);
 
     // What needs a change comes first, and what was not checked comes last.
@@ -220,20 +223,14 @@ fn schedules(overview: &Overview) -> Option<Finding> {
     }))
 }
 
-/// Checks that programs can reach the snapshots, which appear in the virtual directory `.snapshots`. The finding is bad
-/// if a real directory of that name hides them. `None`: there are no snapshots, or the cluster cannot be asked.
-///
-/// A good finding also mentions a risk: who can read old files in `.snapshots` by default. A mount option removes the
-/// risk, but this check does not know the options of other machines, and so does not call the risk a fault.
+/// Reports a real directory `.snapshots` that hides the snapshots. `None` also if the cluster cannot be asked.
 async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
     let tree = remote.tree().await.ok()?;
     if tree.snapshots().await.ok()?.is_empty() {
         return None;
     }
-    Some(match tree.hidden_snapshots().await {
-        Some((what, advice)) => Check::Snapshots.bad(what, advice),
-        None => Check::Snapshots.good(format!("by default, {}", client::SNAPSHOTS_RISK)),
-    })
+    let (what, advice) = tree.hidden_snapshots().await?;
+    Some(Check::Snapshots.bad(what, advice))
 }
 
 /// A numbered list of what needs a change, followed by a table of the other findings.

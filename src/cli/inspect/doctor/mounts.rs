@@ -1,6 +1,6 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
 //!
-//! A mount keeps the program and the options of its start. For example, after `hard` is added to a line of
+//! A mount keeps the program and the options of its start. For example, after `notify` is added to a line of
 //! `/etc/fstab`, the running mount still lacks it, and the finding advises `keelfs remount`. A mount may also be
 //! missing, dead or silent. In this file, `servers` are the processes that serve mounts on this machine.
 //!
@@ -15,6 +15,7 @@ use crate::machine::error::ExitResult;
 use crate::machine::host::export::{Export, TLS_OPTION};
 use crate::machine::host::fstab::{self, FSTAB};
 use crate::machine::host::{containers, manager, units};
+use crate::machine::mount::next_boot;
 use crate::machine::mount::options::mount_options;
 use crate::machine::mount::overlap::is_served_by;
 use crate::machine::mount::points::{self, Found};
@@ -73,6 +74,12 @@ pub fn check(local: &Local) -> Vec<Finding> {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
+}
+
+/// Finds the lines of fstab that would be refused, because another mount shows the same files.
+pub async fn check_overlaps(local: &Local) -> Vec<Finding> {
+    let overlaps = next_boot::overlaps(local).await;
+    overlaps.into_iter().map(|refusal| CHECK.bad(refusal, format!("correct {FSTAB}"))).collect()
 }
 
 /// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
@@ -187,7 +194,7 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
     let shown = shell_word(path);
     if let Some(WantedMount { file, options, command, .. }) = wanted {
         if let Err(why) = check_options(options) {
-            return CHECK.bad(format!("the next mount of {shown} will fail: {why}"), format!("correct {file}"));
+            return CHECK.bad(next_boot::failure(path, &why), format!("correct {file}"));
         }
         if points::found(path) != Found::Ours {
             return CHECK.bad(format!("{file} asks for {shown}, which is not mounted"), format!("run `{command}`"));

@@ -1,17 +1,18 @@
 //! The names of all mount options.
 //!
 //! A line of fstab that was copied from another file system should work. So every option of mount(8), ext4, NFS and
-//! libfuse is in one of three lists:
+//! libfuse is in one of four lists:
 //!
 //! * [`APPLIED`]: the option changes the mount.
 //! * [`IGNORED`]: the option needs no action, mostly because the mount already behaves as the option asks.
 //! * [`WITHOUT_EFFECT`]: the mount cannot do what the option asks, and logs that once.
+//! * [`REFUSED`]: the mount cannot do what the option asks, and the user would rely on a protection that is missing.
 //!
 //! Any other option is probably misspelt, and is refused.
 
 /// The options that `MountOptions::set` applies. The list serves to recognize them, and to suggest one for a misspelt
 /// option.
-const APPLIED: [&str; 38] = [
+const APPLIED: [&str; 40] = [
     "ro",
     "rw",
     "allow_other",
@@ -33,6 +34,8 @@ const APPLIED: [&str; 38] = [
     "timeout",
     "hard",
     "soft",
+    "sharecache",
+    "nosharecache",
     "restart",
     "norestart",
     "consistency",
@@ -86,16 +89,13 @@ pub(super) const WITHOUT_EFFECT: &[(&str, &str)] = &[
         "mand nolock local_lock no_remote_lock no_remote_flock no_remote_posix_lock",
     ),
     ("ACLs and extended attributes are always enabled", "noacl nouser_xattr"),
-    (
-        "owners and modes are the same on all mounts",
-        "uid gid umask fmask dmask idmap grpid nogrpid bsdgroups sysvgroups",
-    ),
+    ("owners and modes are the same on all mounts", "idmap grpid nogrpid bsdgroups sysvgroups"),
     (
         "a mount whose process was killed is removed by the next mount at the same place, or by `keelfs umount`",
         "auto_unmount",
     ),
     (
-        "timeout= and hard decide how long an operation waits for the cluster",
+        "soft and timeout= decide how long an operation waits for the cluster",
         "nointr timeo retrans softerr softreval intr_signal",
     ),
     (
@@ -112,8 +112,8 @@ pub(super) const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ),
     (
         "it is for another protocol; keelfs has tls= for certificates, and ports follow the node names",
-        "vers nfsvers minorversion proto tcp udp rdma port mountport mountproto mounthost mountvers namlen sec \
-         xprtsec sharecache nosharecache resvport noresvport rdirplus nordirplus nconnect max_connect trunkdiscovery \
+        "vers nfsvers minorversion proto tcp udp rdma port mountport mountproto mounthost mountvers namlen \
+         resvport noresvport rdirplus nordirplus nconnect max_connect trunkdiscovery \
          notrunkdiscovery migration nomigration clientaddr addr mountaddr posix noposix reconnect delay_connect",
     ),
     (
@@ -130,6 +130,19 @@ pub(super) const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ),
 ];
 
+/// Options of other file systems that restrict access there: the reason for the refusal with its advice, and the names
+/// that it applies to.
+pub(super) const REFUSED: &[(&str, &str)] = &[
+    (
+        "owners and modes are the same on all mounts; remove the option, and use chown, chmod or setfacl",
+        "uid gid umask fmask dmask",
+    ),
+    (
+        "keelfs authenticates machines by certificates, and trusts their user ids; remove the option, and use tls=",
+        "sec xprtsec",
+    ),
+];
+
 pub(super) fn is_known(option: &str) -> bool {
     is_ignored(option) || known().any(|known| known == key(option))
 }
@@ -139,9 +152,9 @@ pub(super) fn has(list: &str, option: &str) -> bool {
     list.split(' ').any(|name| name == key(option))
 }
 
-/// The names of the options in all three lists.
+/// The names of the options in all lists.
 pub(super) fn known() -> impl Iterator<Item = &'static str> {
-    let lists = IGNORED.iter().chain(WITHOUT_EFFECT.iter().map(|(_, list)| list));
+    let lists = IGNORED.iter().chain(WITHOUT_EFFECT.iter().chain(REFUSED).map(|(_, list)| list));
     APPLIED.into_iter().chain(lists.flat_map(|list| list.split(' ')))
 }
 

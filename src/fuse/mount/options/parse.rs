@@ -1,10 +1,6 @@
 //! Applies the text of mount options to the settings, and explains an invalid option.
-//!
-//! A line of fstab that was copied from another file system should work. So besides the options that it applies, the
-//! mount accepts [two more kinds](super::lists). An option is *ignored* if the mount already behaves as the option
-//! asks. It is *without effect* if the mount cannot do what it asks, and the mount then logs that once.
 
-use super::lists::{WITHOUT_EFFECT, has, is_ignored, is_known, key, known};
+use super::lists::{REFUSED, WITHOUT_EFFECT, has, is_ignored, is_known, key, known};
 use super::settings::{MountOptions, SnapshotAccess};
 use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
 use keelfs_fs::{DELEGATION_LIFETIME_NS, syntax};
@@ -29,6 +25,8 @@ pub enum BadOption {
     Unknown { option: String },
     #[error("invalid mount option '{option}': expected {expected}")]
     Value { option: String, expected: &'static str },
+    #[error("the mount option '{option}' would protect nothing: {why}")]
+    Refused { option: String, why: &'static str },
 }
 
 /// The end of the error for an unknown option: a known option that is spelt almost the same, or else a list of the most
@@ -39,7 +37,7 @@ fn suggestion(option: &str) -> String {
     let distance_max = 1 + key(option).len() / 5;
     match distances.min_by_key(|(distance, _)| *distance) {
         Some((distance, known)) if distance <= distance_max => format!("; did you mean '{known}'?"),
-        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, hard, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
+        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, soft, timeout=, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
               write-behind, snapshots=, or an option of mount(8)"
             .to_owned(),
     }
@@ -106,6 +104,9 @@ impl MountOptions {
 
     /// Apply one option that is not ignored.
     fn set(&mut self, option: &str) -> Result<(), BadOption> {
+        if let Some((why, _)) = REFUSED.iter().find(|(_, options)| has(options, option)) {
+            return Err(BadOption::Refused { option: option.to_owned(), why });
+        }
         if let Some((why, _)) = WITHOUT_EFFECT.iter().find(|(_, options)| has(options, option)) {
             self.without_effect.push((option.to_owned(), why));
             return Ok(());
@@ -134,6 +135,7 @@ impl MountOptions {
             "exec" | "noexec" => self.execute = option == "exec",
             "symfollow" | "nosymfollow" => self.follow_links = option == "symfollow",
             "hard" | "soft" => self.hard = option == "hard",
+            "sharecache" | "nosharecache" => self.may_overlap = option == "nosharecache",
             "restart" | "norestart" => self.restart = option == "restart",
             "pages" => self.pages = true,
             "write-behind" => self.write_behind = Some(Duration::from_nanos(DELEGATION_LIFETIME_NS)),

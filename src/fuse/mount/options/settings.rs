@@ -34,6 +34,8 @@ pub struct MountOptions {
     /// Operations wait for the cluster without a limit. `timeout` then limits only how long the mount waits when it
     /// ends.
     pub hard: bool,
+    /// Another mount of this machine may show the same files: the option `nosharecache`.
+    pub may_overlap: bool,
     /// The mount restarts the containers that have lost a lock or unsent changes, for example in an outage. It does the
     /// same for the services that the administrator has listed. docs/outages.md has the exact rules.
     pub restart: bool,
@@ -71,7 +73,7 @@ pub enum SnapshotAccess {
     /// Root, and the owner of the directory.
     Owner,
     All,
-    /// Only root. For other users, the name does not exist.
+    /// Only the machine's administrator, and the owner of a private mount. For others, the name does not exist.
     Root,
 }
 
@@ -100,7 +102,8 @@ impl Default for MountOptions {
             follow_links: true,
             labels: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
-            hard: false,
+            hard: true,
+            may_overlap: false,
             restart: false,
             freshness: Freshness::Linearizable,
             memory_bytes: 256 << 20,
@@ -108,7 +111,7 @@ impl Default for MountOptions {
             notify: false,
             write_behind: None,
             read_only_attributes: false,
-            snapshots: SnapshotAccess::Owner,
+            snapshots: SnapshotAccess::Root,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
             metrics: None,

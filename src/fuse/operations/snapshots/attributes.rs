@@ -27,7 +27,7 @@ impl Call {
         // enter: everybody, or the owner `uid`. The write bits stay, because a program may create a name in
         // `.snapshots`, which then becomes a real directory (`super::real`).
         let mode = (live.mode | 0o555) & allowed_bits;
-        let uid = if access == SnapshotAccess::Root { 0 } else { live.uid };
+        let uid = if access == SnapshotAccess::Root { self.private_owner().unwrap_or(0) } else { live.uid };
         // Programs such as `find` take a directory's link count of 1 to mean an unknown number of subdirectories.
         Attributes { ino: Alias::of_snapshots_directory(live.ino).number(), uid, mode, nlink: 1, ..live }
     }

@@ -10,7 +10,7 @@
 
 use super::attributes::{for_kernel, is_hidden};
 use crate::callers::intent;
-use crate::callers::rights::EXECUTE;
+use crate::callers::rights::{self, EXECUTE};
 use crate::files::alias::{Alias, SNAPSHOTS};
 use crate::mount::options::SnapshotAccess;
 use crate::operations::call::{Call, typed};
@@ -39,11 +39,21 @@ impl Call {
     fn may_see_snapshots(&self) -> bool {
         let is_allowed = match self.mounted.options.snapshots {
             SnapshotAccess::Off => false,
-            SnapshotAccess::Root => self.credentials.uid == 0,
+            // User 0 is not enough: many containers run their web server as that user.
+            SnapshotAccess::Root => {
+                self.private_owner().is_some() || rights::is_administrator(self.tid, self.credentials)
+            }
             SnapshotAccess::Owner | SnapshotAccess::All => true,
         };
         // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
         is_allowed && !self.mounted.replay.is_replay(self.tid)
+    }
+
+    /// The user who has made this mount, if that is not root, and the kernel admits nobody else.
+    pub(super) fn private_owner(&self) -> Option<u32> {
+        let user = rustix::process::geteuid();
+        let is_private = !self.mounted.options.allow_other && !user.is_root();
+        is_private.then(|| user.as_raw())
     }
 
     /// Whether to hide the made-up `.snapshots` from this caller, because it would be useless and could do harm. It is

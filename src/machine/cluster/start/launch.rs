@@ -119,12 +119,17 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResu
     // The mount tries its own node first, and then the others.
     let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
     let log = cluster.mount_log(node.id);
+    // Several mounts of a trial cluster stand for several machines.
+    let mut options = cluster.config.mount_options.clone();
+    if cluster.nodes().filter(|node| node.mount.is_some()).count() > 1 {
+        options.push("nosharecache".into());
+    }
     let mount = NodeMount {
         path: path.into(),
         cluster: cluster.config.cluster,
         nodes: [node].into_iter().chain(others).map(|node| node.address.to_string()).collect(),
         keys: cluster.client_directory(),
-        options: cluster.config.mount_options.clone(),
+        options,
         log: Some(log.clone()),
     };
     let log_from = length(&log);

@@ -6,15 +6,26 @@
 
 use super::cluster::MountedTree;
 use crate::fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
-use crate::machine::error::{Context, ExitResult};
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mount::dead_mounts::{self, RECORDS};
+use crate::machine::mount::overlap::MountedDirectory;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-/// Create the mount in the kernel. Programs that use the mount wait until it is served.
-pub(super) async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitResult<Unserved> {
+/// Create the mount in the kernel, and return it with its [claim](MountedDirectory::claim). Programs that use the mount
+/// wait until it is served.
+pub(super) async fn mount(
+    dir: &Path,
+    directory: MountedDirectory,
+    options: MountOptions,
+    namespace: Namespace,
+) -> ExitResult<(Unserved, Option<UnixDatagram>)> {
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
-    let mounted = tokio::task::spawn_blocking(move || mount_and_record(&at, options, namespace));
+    // The mounts of this namespace are no danger to programs in another one.
+    let directory = if namespace.is_ours() { directory } else { directory.allowing_overlaps() };
+    let mount = move || mount_and_record(&at, options, namespace).map_err(|why| ExitError::failed(why.to_string()));
+    let mounted = tokio::task::spawn_blocking(move || directory.claim(mount));
     // The outer error is that of the task, and the inner one is that of mounting.
     mounted.await.context(what)?.context(what)
 }

@@ -76,20 +76,24 @@ pub async fn serve(
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
     let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
-    let path_in_whole_tree = [&scope_path[..], request.export.path.as_bytes()].concat();
+    let may_overlap = options.may_overlap;
+    let directory_in = |cluster| {
+        let directory = MountedDirectory::new(cluster, &scope_path, &request.export.path, dir);
+        if may_overlap { directory.allowing_overlaps() } else { directory }
+    };
 
     // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
     let metrics = metrics::options(&options)?;
     let restart = options.restart;
     let is_in_our_namespace = namespace.is_ours();
-    let (unserved, tree) = if request.at_once {
-        let mount_result = mount(dir, options, namespace).await;
+    let (unserved, claim, tree) = if request.at_once {
+        let mount_result = mount(dir, directory_in(request.cluster.unwrap_or_default()), options, namespace).await;
         // Close the directory only now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
             point.close();
         }
-        let mut unserved = mount_result?;
+        let (mut unserved, claim) = mount_result?;
         parent.mounted()?;
         let tree = tokio::select! {
             tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
@@ -97,23 +101,18 @@ pub async fn serve(
             () = signals.next() => return Ok(()),
             ended = unserved.ended() => return ended.context(what),
         };
-        (unserved, tree)
+        (unserved, claim, tree)
     } else {
         let tree = tokio::select! {
             tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
             () = signals.next() => return Err(interrupted()),
         };
-        (mount(dir, options, namespace).await?, tree)
+        let (unserved, claim) = mount(dir, directory_in(tree.cluster), options, namespace).await?;
+        (unserved, claim, tree)
     };
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
-
-    // Tell other processes what this mount shows, through a socket that exists as long as `_announced` does. Warn if
-    // another mount shows the same files.
-    let directory = MountedDirectory::new(tree.cluster, &path_in_whole_tree, mounted.path());
-    let _announced = directory.announce();
-    if let Some(overlap) = directory.warning() {
-        parent.warn(overlap)?;
-    }
+    let _announced = directory_in(tree.cluster).announce();
+    drop(claim);
     // With `at_once`, the parent has got this report already, and the call does nothing.
     parent.mounted()?;
 

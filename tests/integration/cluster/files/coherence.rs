@@ -23,7 +23,7 @@ fn changes_are_visible_on_other_mounts_at_once() {
 fn a_quorum_mount_needs_a_majority_for_each_read_and_a_local_one_does_not() {
     let cluster = Cluster::start(3, [1]);
     let leader = cluster.wait_for_leader(None);
-    let quorum = cluster.mount("quorum", leader, "consistency=quorum,timeout=10");
+    let quorum = cluster.mount("quorum", leader, "consistency=quorum,soft,timeout=10");
     let local = cluster.mount("local", leader, "consistency=local");
     alternate([cluster.at(1), &quorum], 64);
 

@@ -97,7 +97,9 @@ fn writes_through_a_mapping_wait_for_a_majority() {
     let (node, point, log) = (cluster.address(1), cluster.outside("impatient"), cluster.outside("mount.log"));
     fs::create_dir(&point).expect("a mount point");
     let [at, log] = [&point, &log].map(|path| path.to_str().expect("a path of text"));
-    cluster.keelfs(&["mount", &node, at, "-o", "timeout=5s", "--background", "--log", log]).expect_success();
+    cluster
+        .keelfs(&["mount", &node, at, "-o", "soft,timeout=5s,nosharecache", "--background", "--log", log])
+        .expect_success();
     let (mapped, other) = (point.join("mapped"), File::create(point.join("other")).expect("a new file"));
     fs::write(&mapped, [0; 4096]).expect("a write");
     let mut storing = Command::new(std::env::current_exe().expect("this program"))

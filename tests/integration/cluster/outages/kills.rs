@@ -334,7 +334,7 @@ fn highest_term(cluster: &Cluster) -> u64 {
 /// Holds [N10], [Q1], [Q3].
 #[test]
 fn without_a_majority_writes_wait_and_fail_and_resume_when_one_returns() {
-    let cluster = Cluster::start(5, [1, 2]);
+    let cluster = Cluster::start_with(5, [1, 2], &["-o", "soft"]);
     let (file, dead) = (cluster.at(1).join("file"), [3, 4, 5]);
     fs::write(&file, "before").expect("a write");
     let files = || rustix::fs::statvfs(cluster.at(1)).map(|counts| counts.f_files - counts.f_ffree);

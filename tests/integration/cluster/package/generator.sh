@@ -12,3 +12,8 @@ FSTAB
 grep -x After=keelfs.service units/www.mount.d/keelfs.conf
 with_timeout=$(grep -rl TimeoutSec units)
 [ "$with_timeout" = units/patient.mount.d/keelfs.conf ]
+
+# updatedb enters none of the mounts.
+for point in /www /patient /chosen /required /srv/shared; do
+    grep -Fx "InaccessiblePaths=\"-$point\"" units/plocate-updatedb.service.d/keelfs.conf
+done

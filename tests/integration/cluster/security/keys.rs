@@ -44,7 +44,9 @@ impl<'a> Mount<'a> {
         fs::create_dir(&at).expect("a mount point");
         let nodes = [1, 2, 3].map(|node| cluster.address(node)).join(",");
         let mut command = keelfs();
-        command.args(["mount", &nodes, &text(&at), "--tls", keys, "-o", "timeout=5s"]).stdin(Stdio::null());
+        command
+            .args(["mount", &nodes, &text(&at), "--tls", keys, "-o", "soft,timeout=5s,nosharecache"])
+            .stdin(Stdio::null());
         let process = command.spawn().expect("a process");
         let mount = Mount { cluster, at, process };
         wait_for("the mount", || crate::common::is_mounted(&mount.at).then_some(()));

@@ -14,11 +14,7 @@ for directory in private/{moved,volume} opened/inner www; do
 done
 chmod 700 mnt1/{private,opened}
 
-# The first snapshot and `doctor` mention the stricter mount option.
-says snapshots=root keelfs snapshot create s
-keelfs snapshot create second 2>&1 | no_match snapshots=root
-keelfs doctor >findings || true
-grep snapshots=root findings
+keelfs snapshot create s
 
 # The user can now reach two more directories, but not their snapshots.
 mv mnt1/private/moved mnt1/
@@ -36,11 +32,15 @@ read_in_container() {
 export -f as_user read_in_container
 is old unshare --mount bash -ec read_in_container
 
-# With `snapshots=root`, not even an owner sees snapshots.
-mounted strict "$NODE1" -o snapshots=root
+# By default, only the administrator sees snapshots. An owner does not, and neither does user 0 of a container.
+mounted strict "$NODE1"
 is old as_user cat mnt1/www/.snapshots/s/file
-is old cat strict/www/.snapshots/s/file
-refused 'No such file' as_user cat strict/www/.snapshots/s/file
+for stranger in as_user 'setpriv --bounding-set -sys_admin' 'unshare --map-root-user'; do
+    # The administrator comes first, so that the kernel knows the name.
+    is old cat strict/www/.snapshots/s/file
+    # shellcheck disable=SC2086 # a command with its arguments
+    refused 'No such file' $stranger cat strict/www/.snapshots/s/file
+done
 
 # rsync sets no mode and no owner that seem right already.
 touch source/.snapshots/secret

@@ -13,13 +13,15 @@ fn programs_read_snapshots_with_every_mount_option_and_never_enter_them() {
 /// Holds [S2].
 #[test]
 fn programs_still_create_an_entry_of_that_name() {
-    run(&Cluster::start(1, [1]), include_str!("real-entry.sh"));
+    for access in ["snapshots=root", "snapshots=owner"] {
+        run(&Cluster::start_with(1, [1], &["-o", access]), include_str!("real-entry.sh"));
+    }
 }
 
 /// Holds [S3], [E1].
 #[test]
 fn nobody_reads_through_a_snapshot_what_is_not_theirs() {
-    run(&Cluster::start_with(1, [1], &["--tls"]), include_str!("secrets.sh"));
+    run(&Cluster::start_with(1, [1], &["--tls", "-o", "snapshots=owner"]), include_str!("secrets.sh"));
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn history_read_and_restore_follow_links_alike() {
 /// Holds [S3].
 #[test]
 fn the_past_opens_to_nobody_by_a_move_or_a_chmod() {
-    run(&Cluster::start(1, [1]), include_str!("access.sh"));
+    run(&Cluster::start_with(1, [1], &["-o", "snapshots=owner"]), include_str!("access.sh"));
 }
 
 /// Holds [S1].

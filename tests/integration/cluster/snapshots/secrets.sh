@@ -54,7 +54,7 @@ says large find mnt1/.snapshots/during/.keelfs-*
 is '' find mnt1/.snapshots -name token
 keelfs snapshot delete during
 
-# The owner of a directory reads its snapshots. Other users and former owners do not.
+# With `snapshots=owner`, the owner of a directory reads its snapshots. Other users and former owners do not.
 is home as_user 1 cat mnt1/home/.snapshots/s/f
 refused denied as_user 2 cat mnt1/home/.snapshots/s/f
 refused denied as_user 2 cat mnt1/.snapshots/s/home/f

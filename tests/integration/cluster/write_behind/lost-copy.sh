@@ -43,7 +43,7 @@ keeps_the_original() {
     grep -E '^\+ (keelfs sync|dd) ' "$1-$2/trace"
 }
 
-mounted behind "$NODE1" -o write-behind=1min,timeout=5s
+mounted behind "$NODE1" -o write-behind=1min,soft,timeout=5s
 
 mkdir behind/kept
 exec 3<behind/kept

@@ -3,7 +3,7 @@
 
 leader=$(keelfs cluster status --json | python3 -c 'import json, sys; print(*[n["id"] for n in json.load(sys.stdin) if n["role"] == "leader"])')
 address=NODE$leader
-mounted mnt "${!address}" -o timeout=3
+mounted mnt "${!address}" -o soft,timeout=3
 echo old >mnt/file
 
 signal_followers() {

@@ -9,7 +9,7 @@ export KEELFS_TLS=$PWD/client
 mount_with_clock() {
     mkdir "$1"
     mounts+=("$PWD/$1")
-    "${WITH_CLOCK[@]}" keelfs mount "$NODE2" "$1" --tls "$2" --background --log "$PWD/$1.log" -o bg,retry=3
+    "${WITH_CLOCK[@]}" keelfs mount "$NODE2" "$1" --tls "$2" --background --log "$PWD/$1.log" -o bg,retry=3,nosharecache
 }
 
 # The clock is so far ahead that the keys look expired. A user gets the error at once.

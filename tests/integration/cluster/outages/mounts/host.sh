@@ -1,8 +1,8 @@
-# Many programs wait on a mount with `hard`. The rest of the machine keeps working.
+# Many programs wait on a mount. The rest of the machine keeps working.
 # needs: namespaces python3
 
 mkdir srv
-mounted srv/shared "$NODE1" -o hard
+mounted srv/shared "$NODE1"
 echo text >srv/shared/small
 sleep 600 3<srv/shared/small &
 idle=$!
@@ -17,7 +17,7 @@ as_process_1() {
     mkdir "of-$1"
     unshare --pid --mount-proc --kill-child "./$1" -ec "
         umount --all --lazy --no-canonicalize --internal-only --types fuse.keelfs || true
-        keelfs mount $NODE1 of-$1 -o hard,timeout=2s --background --log $1.log
+        keelfs mount $NODE1 of-$1 -o nosharecache,timeout=2s --background --log $1.log
         touch $1.mounted
         timeout 5m sh -c 'until [ -e go ]; do sleep 0.1; done'
         read -r _ <of-$1/small" &>"$1.out" &

@@ -76,7 +76,7 @@ soon test -s completed
 earlier="$mount"
 with_queue STOP "$earlier"
 umount --lazy --no-canonicalize "$PWD/away"
-keelfs mount "$NODE1" away --background --log away.log -o write-behind,timeout=3s
+keelfs mount "$NODE1" away --background --log away.log -o write-behind,soft,timeout=3s
 if keelfs sync away; then
     touch synced-too-early
 fi

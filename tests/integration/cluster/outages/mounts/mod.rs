@@ -19,6 +19,12 @@ fn with_hard_an_outage_is_a_pause() {
     run(&Cluster::start(1, []), include_str!("pause.sh"));
 }
 
+/// Holds [Q1], [Q3], [Q6].
+#[test]
+fn by_default_no_file_looks_missing_in_an_outage() {
+    run(&Cluster::start_with(3, [1], &["-o", "timeout=1s"]), include_str!("default.sh"));
+}
+
 /// Holds [Q3], [Q6].
 #[test]
 fn a_waiting_mount_does_not_stop_its_machine() {

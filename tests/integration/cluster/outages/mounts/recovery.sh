@@ -8,7 +8,7 @@ write_and_sync() {
 
 mkdir idle
 mounts+=("$PWD/idle")
-keelfs mount "$NODE1" idle >idle.log 2>&1 &
+keelfs mount "$NODE1" idle -o nosharecache >idle.log 2>&1 &
 idle=$!
 pids+=("$idle")
 soon mountpoint idle

@@ -2,7 +2,7 @@
 # needs: mounts
 
 # One try at a node may take longer than this timeout.
-mounted away "$NODE1,$NODE2,$NODE3" -o timeout=8s
+mounted away "$NODE1,$NODE2,$NODE3" -o soft,timeout=8s
 exec 3>>away/log
 echo before >&3
 node=$(node_process 1)

@@ -10,7 +10,7 @@ keelfs keys client cluster/keys/authority laptop
 keelfs keys create next
 keelfs keys node next new
 cat cluster/keys/authority/ca.pem next/ca.pem | tee laptop/ca.pem >"$node_keys/ca.pem"
-mounted old "$NODE1" --tls laptop -o timeout=5s
+mounted old "$NODE1" --tls laptop -o soft,timeout=5s
 cp new/cert.pem new/key.pem "$node_keys"
 keelfs reload --config node.toml "$node"
 echo x >old/file
@@ -46,6 +46,6 @@ openssl ca -batch -notext -config ca.conf -cert next/ca.pem -keyfile next/ca-key
     -out brief/cert.pem -enddate "$(date -u -d '+20 seconds' +%Y%m%d%H%M%SZ)"
 
 # A mount with that certificate loses its access.
-mounted expiring "$NODE1" --tls brief -o timeout=1s
+mounted expiring "$NODE1" --tls brief -o soft,timeout=1s
 soon grep 'our certificate has expired' expiring.log
 refused expiring/file cat expiring/file

@@ -1,0 +1,90 @@
+//! Finds the lines of `/etc/fstab` that the next boot would refuse. Their mounts may still run, with an earlier release.
+
+use super::options::mount_options;
+use super::overlap::MountedDirectory;
+use crate::fuse::{self, MountOptions};
+use crate::machine::console::shell_word;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::export::TLS_OPTION;
+use crate::machine::host::fstab::{self, FstabLine};
+use crate::machine::host::mounts;
+use crate::machine::remote::Remote;
+use crate::machine::settings::local::Local;
+use crate::net::Keys;
+use futures_util::future::join_all;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long the lookup of a line's nodes may take, and then again their response.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Says that the next mount at `point` will fail.
+pub fn failure(point: &Path, why: &ExitError) -> String {
+    format!("the next mount of {} will fail: {why}", shell_word(point))
+}
+
+/// A [`failure`] for each line with an invalid option.
+pub fn bad_options() -> Vec<String> {
+    lines().iter().filter_map(|line| Some(failure(&line.target, &options_of(line).err()?))).collect()
+}
+
+/// A [`failure`] for each line that overlaps the node's mount or another line. Only the nodes can tell whether two
+/// lines name one cluster, so a line whose nodes do not respond is left out.
+pub async fn overlaps(local: &Local) -> Vec<String> {
+    let of_node = directory_of_node(local);
+    let mut lines = lines();
+    lines.retain(|line| !options_of(line).is_ok_and(|options| options.may_overlap));
+    if lines.len() + usize::from(of_node.is_some()) < 2 {
+        return Vec::new();
+    }
+    // Lines with `noauto` come last, and do not exclude each other: the user may mount one at a time.
+    lines.sort_by_key(|line| line.has("noauto"));
+    let directories = join_all(lines.iter().map(|line| directory_of_line(line, local))).await;
+
+    let mut mounted = Vec::from_iter(of_node);
+    let mut failures = Vec::new();
+    for (line, directory) in lines.iter().zip(directories) {
+        let Some(directory) = directory else { continue };
+        match mounted.iter().try_for_each(|earlier| directory.check_beside(earlier)) {
+            Err(why) => failures.push(failure(&line.target, &why)),
+            Ok(()) if line.has("noauto") => {}
+            Ok(()) => mounted.push(directory),
+        }
+    }
+    failures
+}
+
+/// The lines that start a process of keelfs.
+fn lines() -> Vec<FstabLine> {
+    fstab::lines().into_iter().filter(|line| !line.is_bind()).collect()
+}
+
+fn options_of(line: &FstabLine) -> ExitResult<MountOptions> {
+    let mut options = fuse::split(&line.options);
+    options.retain(|option| !option.starts_with(TLS_OPTION));
+    mount_options(&options)
+}
+
+/// `None`: the node mounts nothing, or allows overlaps.
+fn directory_of_node(local: &Local) -> Option<MountedDirectory> {
+    let (_, settings) = local.settings_of_node()?;
+    if mount_options(&settings.options).is_ok_and(|options| options.may_overlap) {
+        return None;
+    }
+    let node = local.open_node().ok().filter(|node| !node.removed)?;
+    Some(MountedDirectory::new(node.cluster, b"", "/", settings.mount.as_ref()?))
+}
+
+async fn directory_of_line(line: &FstabLine, local: &Local) -> Option<MountedDirectory> {
+    let export = line.export().ok()?;
+    let remote = connect(line.clone(), local.keys_for(&export.nodes)).await?;
+    let cluster = remote.cluster().await.ok()?;
+    let scope = remote.keys().and_then(Keys::limit).map(|scope| scope.path.clone()).unwrap_or_default();
+    Some(MountedDirectory::new(cluster, &scope, &export.path, &line.target))
+}
+
+/// Uses another thread, because the lookup of names may hang.
+async fn connect(line: FstabLine, own_keys: Option<PathBuf>) -> Option<Remote> {
+    let look_up = tokio::task::spawn_blocking(move || mounts::cluster_of(&line, |_| own_keys.clone(), TIMEOUT));
+    tokio::time::timeout(TIMEOUT, look_up).await.ok()?.ok()?.ok()
+}
