@@ -107,6 +107,15 @@ impl Error {
         Error::from(failure.clone()).during(action, on)
     }
 
+    /// The error of a rename that the cluster refused or did not complete.
+    pub(crate) fn of_rename(failure: Failure) -> Error {
+        let Failure::Refused(Refusal::MUST_COPY) = failure else { return failure.into() };
+        let why = "a directory with entries or a file with several names cannot be moved into a folder for temporary \
+                   files, and a hard link with an expiry cannot replace a file without one; copy it, and remove the \
+                   original";
+        Error { is_of_call: true, ..Error::new(ErrorKind::WrongKind, why) }
+    }
+
     /// Whether this client has found an argument invalid by itself, without a refusal from the cluster. A subcommand
     /// then ends with the exit code for wrong usage.
     pub(crate) fn is_usage(&self) -> bool {

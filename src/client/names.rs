@@ -1,7 +1,7 @@
 //! Directories, names and symbolic links.
 
 use super::calls::Client;
-use super::error::{ErrorKind, Result};
+use super::error::{Error, ErrorKind, Result};
 use super::metadata::{DirEntry, Metadata};
 use super::path::TreePath;
 use super::write::hidden_name;
@@ -92,7 +92,7 @@ impl Client {
         // `moved` and `replaced` could demand certain inodes at the two names. Here any will do.
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
         // The path is parsed already. `TreePath::with` is used only so that an error begins "cannot move FROM".
-        TreePath::with(from_path, "move", |_| async { Ok(self.run(rename).await?) }).await
+        TreePath::with(from_path, "move", |_| async { self.run(rename).await.map_err(Error::of_rename) }).await
     }
 
     /// The target of a symbolic link.

@@ -190,10 +190,13 @@ impl Transaction {
 
     /// The error for a refusal that is not a failed check. It names the change, if `position` is that of a change.
     fn refused_change(&self, position: usize, why: Refusal) -> Error {
-        let error = Error::from(Failure::from(why)).and("nothing was changed");
+        let error = Error::from(Failure::from(why.clone())).and("nothing was changed");
         let change = position.checked_sub(self.checks.len()).and_then(|position| self.changes.get(position));
         match change {
-            Some((from, Change::RenameTo(to))) => error.during("move", &format!("{} to {}", shown(from), shown(to))),
+            Some((from, Change::RenameTo(to))) => {
+                let error = Error::of_rename(why.into()).and("nothing was changed");
+                error.during("move", &format!("{} to {}", shown(from), shown(to)))
+            }
             // The refusal's own text says neither which kinds of file cannot be written, nor what to do.
             Some((path, Change::Write { .. })) if error.kind() == ErrorKind::WrongKind => {
                 let why = "is a symbolic link or a special file; name a regular file; nothing was changed";

@@ -184,14 +184,11 @@ impl State {
     fn is_or_contains_ephemeral(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
-        // `links_from` lists the file's names by the number of their directory, beginning at the number `ino`. So if
-        // the file has a name in the directory `ino`, that name comes first.
-        let is_entry = |file| self.derived.links_from(file, ino).next().is_some_and(|(parent, _)| parent == ino);
         // Search the shorter list: the entries of the directory, or all ephemeral inodes.
         if inode.entries() < ephemerals.len() as u64 {
             is_ephemeral(ino) || self.entries_of(ino).any(|(_, dentry)| is_ephemeral(dentry.ino))
         } else {
-            ephemerals.iter().any(|(_, file)| *file == ino || is_entry(*file))
+            ephemerals.iter().any(|(_, file)| *file == ino || self.has_name_in(*file, ino))
         }
     }
 

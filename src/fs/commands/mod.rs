@@ -30,6 +30,7 @@ pub mod members;
 pub mod merge;
 pub mod merge_plan;
 pub mod names;
+mod new_names;
 pub mod orphans;
 pub mod queued;
 pub mod quotas;

@@ -4,7 +4,7 @@
 //! In this file, *folder* always means such a directory. Everything that is created below a folder gets a *folder
 //! deadline*, a time at which it is deleted, which [holds only inside](ExpirySetting::Inside) the folder. For example,
 //! a program writes `/tmp/upload`, and then renames the file to `/data/report`. If the program crashes first, the file
-//! expires after an hour. After the rename, it is permanent.
+//! expires after an hour. After the rename, it is permanent. [`new_names`](super::new_names) has the other direction.
 //!
 //! If folders are nested, an inode belongs to the nearest one. A folder deadline *ends*, which means that it is removed
 //! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
@@ -155,8 +155,7 @@ impl State {
                 if inode.is_directory() && !inode.is_temporary_folder() {
                     unvisited.push(ino);
                 }
-                let is_hard_linked = !inode.is_directory() && inode.nlink > 1;
-                if is_hard_linked && inode.expires_inside() {
+                if inode.has_several_names() && inode.expires_inside() {
                     // Some names may not be below `top`. The next incremental backup must save the file there too.
                     self.mark_parents_moved(entry, ino);
                 }

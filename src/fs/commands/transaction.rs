@@ -37,6 +37,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the version of a free name, or of an inode that does not exist. No file has this version.
 const NO_VERSION: LogIndex = LogIndex(0);
+/// From this format on, a file keeps its expiry when a transaction writes it.
+const KEPT_EXPIRY_FORMAT: u32 = 18;
 
 impl State {
     /// Create a piece with the body of this entry as its content.
@@ -170,9 +172,8 @@ impl State {
             parent: at.parent,
             name: &at.name,
             expected: Expected::Anything,
-            // An existing file loses a deadline that was set for it. `Clear` does not affect a new file, which keeps
-            // the deadline that it inherits from its directory.
-            expiry: ExpiryChange::Clear,
+            // In both cases, a new file keeps the deadline that it inherits from its directory.
+            expiry: if self.format >= KEPT_EXPIRY_FORMAT { ExpiryChange::Keep } else { ExpiryChange::Clear },
             mode,
         };
         let ino = self.file_to_put(entry, target, length)?;

@@ -142,4 +142,7 @@ impl Refusal {
     /// The cluster has refused a change from the queue of a client with write-behind, in this request or an earlier one
     /// (see [`Defect`](crate::Defect)). The rest of that queue cannot be executed.
     pub const BROKEN_QUEUE: Refusal = Refusal::Invalid;
+    /// A rename or a link would let a file escape the expiry of its new place, or bring an expiry to a place without
+    /// one. Only a copy can have the new name. Since format 18.
+    pub const MUST_COPY: Refusal = Refusal::WrongKind;
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines what a Raft snapshot contains, and the rules
 /// by which entries are applied.
-pub const FORMAT: u32 = 17;
+pub const FORMAT: u32 = 18;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 

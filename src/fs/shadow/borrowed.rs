@@ -10,7 +10,7 @@
 //! * The directory is *complete*: the shadow has all its entries.
 //! * The mount has found the name free in the cluster, or has changed it itself (`known_names`).
 
-use super::status::{DelegationStatus, Image};
+use super::status::{Above, DelegationStatus, Image};
 use crate::state::State;
 use crate::state::records::{Extent, Session};
 use crate::{ClusterTime, Command, FORMAT, Ino, LogIndex, Name, Sequence, SessionId};
@@ -35,8 +35,7 @@ pub struct Shadow {
     known_names: BTreeSet<(Ino, Name)>,
     /// The unused inode numbers that the cluster has reserved for the inodes that this mount creates.
     pub(super) numbers: Range<u64>,
-    /// A borrowed inode has a quota, or is below one.
-    pub(super) has_quotas: bool,
+    pub(super) above: Above,
     /// The mount has a scoped certificate.
     pub(super) is_scoped: bool,
     /// About how much memory the extended attributes take.
@@ -58,7 +57,7 @@ impl Shadow {
             complete: BTreeSet::new(),
             known_names: BTreeSet::new(),
             numbers: 0..0,
-            has_quotas: false,
+            above: Above::Nothing,
             is_scoped: false,
             xattr_bytes: 0,
         }
@@ -68,7 +67,7 @@ impl Shadow {
     pub fn take(&mut self, status: DelegationStatus) {
         self.state.format = status.format;
         self.state.applied = status.applied;
-        self.has_quotas = status.has_quotas;
+        self.above = status.above;
         // Queued changes may have advanced the shadow's wall time beyond that of the node.
         self.state.wall = self.state.wall.max(status.wall);
         self.is_scoped = status.is_scoped;

@@ -10,6 +10,7 @@
 //! [`Plan::Ready`], [`Shadow::execute`] returns the reply for the program, and the [`Change`] to queue for the cluster.
 
 use super::borrowed::{ITEM_BYTES, Shadow};
+use super::status::Above;
 use crate::interface::description::Operand;
 use crate::interface::queueing::Exception;
 use crate::state::Entry;
@@ -58,10 +59,15 @@ impl Shadow {
         // be in that directory. So a node permits access to the file only after it has seen the mount use the file, and
         // the node would not see a queued creation.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
-        // The shadow does not check quotas. Instead, the delegation reserves enough of each quota for the data in the
-        // queue. A command that may need more, such as a link, cannot be queued.
-        let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
-        if node_must_see_it || may_exceed_quota {
+        let may_be_refused = match self.above {
+            Above::Nothing => false,
+            // The shadow does not check quotas. Instead, the delegation reserves enough of each quota for the data in
+            // the queue. A command that may need more, such as a link, cannot be queued. That includes all commands
+            // that a folder may refuse.
+            Above::Quota => queueing.may_exceed_reserve,
+            Above::Folder => self.state.may_be_refused_by_folder(command),
+        };
+        if node_must_see_it || may_be_refused {
             return false;
         }
         self.state.may_be_queued(command)

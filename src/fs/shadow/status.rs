@@ -45,10 +45,23 @@ pub struct DelegationStatus {
     pub(super) wall: Timestamp,
     /// The unused inode numbers that the cluster has reserved for the inodes that the session creates.
     pub(super) numbers: Range<u64>,
-    /// A delegated inode has a quota, or is below one.
-    pub(super) has_quotas: bool,
+    pub(super) above: Above,
     /// The holder has a scoped certificate.
     pub(super) is_scoped: bool,
+}
+
+/// What is at or above a delegated inode, and may refuse commands. The shadow cannot see that itself.
+///
+/// Earlier releases decode this as a `bool`, which covers the first two variants. They never get the third: it exists
+/// from format 18 on, and a holder must know the format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Above {
+    #[default]
+    Nothing,
+    /// A quota, and possibly a folder too.
+    Quota,
+    /// A folder for temporary files.
+    Folder,
 }
 
 /// A granted inode, with everything about it that a shadow needs.
@@ -76,6 +89,13 @@ impl State {
         // A grant ignores all but the first `GRANT_INODES_MAX` inodes that it asks for, and may not get all of those.
         let granted: BTreeSet<Ino> =
             asked.iter().copied().take(GRANT_INODES_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
+        let above = if !delegation.quotas.is_empty() {
+            Above::Quota
+        } else if self.borrows_in_folder(session) {
+            Above::Folder
+        } else {
+            Above::Nothing
+        };
         DelegationStatus {
             delegation: Some(delegation.id),
             recalled: delegation.recalled,
@@ -86,7 +106,7 @@ impl State {
             applied: self.applied,
             wall: self.wall,
             numbers: queue.numbers.clone(),
-            has_quotas: !delegation.quotas.is_empty(),
+            above,
             is_scoped: delegation.within.is_some(),
         }
     }
@@ -111,5 +131,16 @@ impl State {
         });
         let xattrs = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect();
         Some(Image { ino, inode, names: names.collect(), xattrs, data, locks: self.locks.get(ino).cloned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Above;
+    use keelfs_base::codec::encode;
+
+    #[test]
+    fn earlier_releases_can_read_whether_there_is_a_quota() {
+        assert_eq!(encode("above", &[Above::Nothing, Above::Quota]), encode("above", &[false, true]));
     }
 }

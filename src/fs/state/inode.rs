@@ -151,6 +151,15 @@ impl Inode {
         self.rare.get().deadline.inside().is_some()
     }
 
+    /// Whether the inode will be removed wherever its names are: at a deadline, or at the end of a session.
+    pub(crate) fn has_own_expiry(&self) -> bool {
+        matches!(self.rare.get().deadline, ExpirySetting::Plain(_)) || self.ephemeral().is_some()
+    }
+
+    pub(crate) fn has_several_names(&self) -> bool {
+        !self.is_directory() && self.nlink > 1
+    }
+
     pub(crate) fn default_ttl_ns(&self) -> ExpirySetting<u64> {
         match self.kind {
             InodeKind::Directory { default_ttl_ns, .. } => default_ttl_ns,

@@ -186,6 +186,26 @@ fn a_scoped_certificate_borrows_only_what_lies_wholly_below_its_root() {
 }
 
 #[test]
+fn only_what_a_folder_may_refuse_is_not_queued() {
+    let mut fs = TestFs::with_newest_format();
+    let [folder, outside] = ["tmp", "outside"].map(|at| fs.directory(at));
+    let below = fs.make_in(folder, "below", NewNode::Directory);
+    let [ino, single] = ["linked", "single"].map(|at| fs.make_in(outside, at, NewNode::File));
+    fs.run(Command::SetInsideTtl { ino: folder, ttl_ns: SECOND }).unwrap();
+    let link = |parent| Command::Link { ino, parent, name: name("link") };
+    let rename = |at| {
+        let (from, to, mode) = (location((outside, at)), location((below, at)), RenameMode::Replace);
+        Command::Rename { from, to, mode, moved: None, replaced: None }
+    };
+
+    let mut borrower = Borrower::new(&mut fs);
+    let commands = [link(below), link(outside), rename("linked"), rename("single")];
+    assert_eq!(commands.map(|command| borrower.run(&mut fs, USER, &command).is_some()), [false, true, false, true]);
+    borrower.give_back(&mut fs);
+    assert!(fs.state.inode(single).unwrap().expires_inside());
+}
+
+#[test]
 fn whoever_enters_the_reserve_of_a_quota_recalls_it() {
     for is_queued in [true, false] {
         let (mut fs, mut borrower, directory, held) = holding();

@@ -26,6 +26,8 @@ const ITEMS_16: &str = include_str!("items-16.hex");
 const STATE_HASH_16: &str = "81c9f6336cff3f7143291ac576225378";
 const ITEMS_17: &str = include_str!("items-17.hex");
 const STATE_HASH_17: &str = "fea082d1712f1acbebc1131b9180e43f";
+const ITEMS_18: &str = include_str!("items-18.hex");
+const STATE_HASH_18: &str = "2f1262aebf026b7312ddcf33a9e1fd31";
 const STATE_HASH_15: &str = "a1a02bb613d0c08dd3bce89d829254ed";
 const STATE_HASH_14: &str = "7f7a99a415fa86dfdda33a496828bfbd";
 const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
@@ -432,7 +434,14 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let renewed = apply(Request::sessionless(Command::Snapshot(run)));
     assert!(renewed.early_deletion().is_some());
     compare_state(&renewed, ITEMS_17, STATE_HASH_17);
-    assert_eq!(apply(raise(2)).format(), 17, "the format never falls");
+    apply(raise(18));
+    // The root is a folder for temporary files. A file is moved from there into a nested folder.
+    apply(as_root(117, Command::SetInsideTtl { ino: Ino(2), ttl_ns: SECOND }));
+    let (from, to, mode) = (location((Ino::ROOT, "worn")), location((Ino(2), "worn")), RenameMode::Replace);
+    let moved_in = apply(as_root(118, Command::Rename { from, to, mode, moved: None, replaced: None }));
+    assert!(moved_in.inode(ino).unwrap().expires_inside());
+    compare_state(&moved_in, ITEMS_18, STATE_HASH_18);
+    assert_eq!(apply(raise(2)).format(), 18, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

@@ -55,6 +55,34 @@ fn each_form_needs_its_format() {
 
 /// Holds [E3].
 #[test]
+fn old_entries_replay_without_the_rules_for_new_names() {
+    for (format, has_rules) in [(17, false), (18, true)] {
+        let mut fs = TestFs::new();
+        fs.propose(Command::Node(NodeCommand::Raise { format })).unwrap();
+        let [folder, full] = ["tmp", "full"].map(|at| fs.directory(at));
+        let [moved, linked, own] = ["moved", "linked", "own"].map(|at| fs.file(at));
+        fs.make_in(full, "file", NewNode::File);
+        fs.run(Command::SetInsideTtl { ino: folder, ttl_ns: SECOND }).unwrap();
+        fs.run(Command::SetExpiry { ino: own, expiry: ExpiryChange::After { ns: SECOND } }).unwrap();
+
+        fs.rename((Ino::ROOT, "moved"), (folder, "moved"), RenameMode::Replace).unwrap();
+        assert_eq!(expires(&fs, moved), has_rules);
+        let outcomes = [
+            fs.run(Command::Link { ino: linked, parent: folder, name: name("linked") }).map(drop),
+            fs.run(Command::Link { ino: own, parent: full, name: name("own") }).map(drop),
+            fs.rename((Ino::ROOT, "full"), (folder, "full"), RenameMode::Replace),
+        ];
+        assert_eq!(outcomes.map(|outcome| outcome == Err(Refusal::MUST_COPY)), [has_rules; 3]);
+
+        let write = Step::Write { at: location((Ino::ROOT, "own")), pieces: Vec::new(), mode: 0, is_ephemeral: false };
+        let transaction = Transaction { checks: Vec::new(), steps: vec![write], spares: Vec::new() };
+        fs.run(Command::Transaction(Box::new(transaction))).unwrap();
+        assert_eq!(expires(&fs, own), has_rules);
+    }
+}
+
+/// Holds [E3].
+#[test]
 fn a_restored_file_expires_only_if_it_is_restored_into_a_folder() {
     for (keeps_folder, merges) in [(true, true), (true, false), (false, true), (false, false)] {
         let (mut fs, folder) = with_folder();

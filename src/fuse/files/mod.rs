@@ -11,7 +11,7 @@
 //! | `closes` | the reports of files that were closed after a change |
 //! | `drafts` | the new files of `keelfs update --rename` that wait for their rename |
 //! | `prefetch` | when a directory is read ahead |
-//! | `recent_names` | where inodes were just seen, which saves queries |
+//! | `recent_names` | where inodes were just seen |
 //! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
 
 pub mod alias;

@@ -27,6 +27,7 @@ const FEATURES: [&str; (FORMAT - FIRST_FORMAT) as usize] = [
     "folders for temporary files",
     "default-ttl with unchanged, and a safe update --rename",
     "keeping the newest snapshot of each schedule at all limits",
+    "expiries that are safe in moves, links and transactions",
 ];
 
 /// The current format of the state: the highest one that any node has applied. `None`: no node reports it.

@@ -139,7 +139,7 @@ pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-/// The deadline that a new inode gets from a plain `default-ttl` of its directory, such as `1h`.
+/// The deadline that a new inode gets from a `default-ttl` of its directory such as `1h own`.
 ///
 /// The other forms, `1h inside` and `1h unchanged`, give no deadline here. They make the directory a folder for
 /// temporary files, and apply at any depth below it, so the inode's own directory does not suffice to find them.

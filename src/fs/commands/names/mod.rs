@@ -45,6 +45,7 @@ impl State {
     pub(crate) fn link_nameless(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let bytes = self.inode(ino)?.allocated();
         self.check_link(ino, parent, name, self.links_max())?;
+        self.check_further_name(ino, parent)?;
         self.check_quotas_for_name(parent, Total::file(bytes))?;
         self.add_link(entry, ino, parent, name)
     }

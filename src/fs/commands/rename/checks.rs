@@ -7,6 +7,7 @@
 //! two inodes, and `Whiteout` is like `Replace`, but leaves a marker for overlayfs at the old name.
 
 use super::request::Move;
+use crate::commands::new_names::Arrival;
 use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Ino, LogIndex, Refusal, RenameMode};
@@ -33,6 +34,22 @@ impl State {
         } else {
             Ok(())
         }
+    }
+
+    /// Check the new names against the rules of expiry. Returns the inodes that must get the deadline of a folder.
+    pub(super) fn check_arrivals(&self, mode: RenameMode, rename: Move) -> Result<Vec<Arrival>, Refusal> {
+        let Move { from, to, moved, replaced } = rename;
+        let forth = Arrival { ino: moved, from: from.parent, to: to.parent, displaced: replaced };
+        let exchanged = replaced.filter(|_| mode == RenameMode::Exchange);
+        let back = exchanged.map(|ino| Arrival { ino, from: to.parent, to: from.parent, displaced: Some(moved) });
+
+        let mut entering_folders = Vec::new();
+        for arrival in [forth].into_iter().chain(back) {
+            if self.check_arrival(arrival)? {
+                entering_folders.push(arrival);
+            }
+        }
+        Ok(entering_folders)
     }
 
     /// Whether `ancestor` is this directory or one above it.

@@ -14,6 +14,7 @@ mod request;
 pub(crate) use moves::MOVES_FORMAT;
 pub(crate) use request::SeenInodes;
 
+use super::new_names::Arrival;
 use crate::state::{Entry, State};
 use crate::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 use checks::{check_replace_if, check_target, target_changed};
@@ -54,6 +55,7 @@ impl State {
             return Err(Refusal::NotEmpty);
         }
         check_replace_if(source, target)?;
+        let entering_folders = self.check_arrivals(mode, rename)?;
         self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
         // `keelfs update --rename` writes a new file, the *draft*, and renames it over the old file. A draft is
         // ephemeral until then, so that a failed client leaves none behind. `end_draft` refuses the rename if the draft
@@ -71,6 +73,9 @@ impl State {
                 self.move_to_new_name(entry, rename, OldName::BecomesWhiteout { directory: &directory });
             }
             _ => self.move_to_new_name(entry, rename, OldName::IsRemoved),
+        }
+        for Arrival { ino, to, .. } in entering_folders {
+            self.inherit_folder_deadline(entry, to, ino);
         }
         self.attributes_reply(moved)
     }

@@ -85,8 +85,10 @@ impl Call {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
+                Err(Failure::Refused(Refusal::MUST_COPY)) => return Err(Errno::EXDEV),
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
+                    self.mounted.files.recent_names().note_vacated(self.tid, &from, moved.ino);
                     self.prepare_rename_reply(&from, &to, nodes, moved.ino, &target).await;
                     return Ok(());
                 }

@@ -194,6 +194,7 @@ impl Naive {
                     return Err(Refusal::NotPermitted);
                 }
                 self.free_name(parent, &name)?;
+                self.check_link(ino, parent)?;
                 self.node(ino)?.holders.clear();
                 self.note_link(ino, parent);
                 self.enter(parent, name, ino);
@@ -549,6 +550,10 @@ impl Naive {
             (Some(_), None) => return Err(Refusal::NoSuchName),
             (Some(version), Some(t)) => self.expect_version(t, version)?,
         }
+        let mut entering = vec![self.entering(source, from.parent, to.parent, target)?];
+        if let Some(target) = target.filter(|_| exchange) {
+            entering.push(self.entering(target, to.parent, from.parent, Some(source))?);
+        }
         let whiteout =
             (mode == RenameMode::Whiteout).then(|| self.create_nameless(from.parent, FileKind::CharDevice, (0, 0)));
         if !exchange && target.is_some_and(|target| !self.nodes[&target].is_temporary) {
@@ -557,6 +562,7 @@ impl Naive {
         let folders = self.folders_by_name();
         self.move_names(&from, &to, source, target, exchange, whiteout);
         self.keep_what_has_left(&folders);
+        entering.into_iter().flatten().for_each(|(ino, parent)| self.make_temporary(ino, parent));
         self.shown(source)
     }
 

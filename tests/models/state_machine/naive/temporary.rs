@@ -61,6 +61,36 @@ impl Naive {
         folders.first().is_some_and(|first| first.is_some() && folders.last() == Some(first))
     }
 
+    fn has_own_expiry(&self, ino: Ino) -> bool {
+        let node = &self.nodes[&ino];
+        node.ephemeral.is_some() || node.deadline.is_some() && !node.is_temporary
+    }
+
+    pub(super) fn check_link(&self, ino: Ino, parent: Ino) -> Result<(), Refusal> {
+        let names = self.names(ino);
+        let is_new_directory = !names.is_empty() && names.iter().all(|(other, _)| *other != parent);
+        let is_new_folder = self.folder_of(parent).is_some() && !self.folders(ino).contains(&self.folder_of(parent));
+        if is_new_directory && (is_new_folder || self.has_own_expiry(ino)) { Err(Refusal::MUST_COPY) } else { Ok(()) }
+    }
+
+    /// The inode and its new directory, if this move makes the inode temporary.
+    pub(super) fn entering(
+        &self,
+        ino: Ino,
+        from: Ino,
+        to: Ino,
+        old: Option<Ino>,
+    ) -> Result<Option<(Ino, Ino)>, Refusal> {
+        let enters = self.folder_of(to).is_some() && self.folder_of(to) != self.folder_of(from);
+        let is_linked = self.names(ino).len() > 1;
+        let spreads_expiry = is_linked && self.has_own_expiry(ino) && old.is_some_and(|old| !self.has_own_expiry(old));
+        if spreads_expiry || enters && (is_linked || !self.nodes[&ino].entries.is_empty()) {
+            return Err(Refusal::MUST_COPY);
+        }
+        let replaces_permanent = old.is_some_and(|old| self.nodes[&old].deadline.is_none());
+        Ok((enters && !replaces_permanent).then_some((ino, to)))
+    }
+
     pub(super) fn note_link(&mut self, ino: Ino, parent: Ino) {
         let folders = self.folders(ino);
         if folders.is_empty() {

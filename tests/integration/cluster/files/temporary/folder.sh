@@ -20,14 +20,15 @@ for mount in mnt1 behind; do
         mv tmp/own keep/
     )
     is '3600 inside' attribute default-ttl "mnt1/$mount/tmp"
-    for kept in tmp tmp/earlier tmp/earlier/file tmp/returned tmp/linked keep/replaced keep/leaves keep/leaves/c/file; do
+    for kept in tmp tmp/earlier tmp/earlier/file tmp/linked keep/replaced keep/leaves keep/leaves/c/file; do
         has_no_expiry "mnt1/$mount/$kept"
     done
     keelfs ttl --recursive "/$mount" >listed
     is 30 grep -c "folder  -  *  /$mount/tmp/earlier/a/b/" listed
     is 2 grep -c 'folder  until empty' listed
     grep "own  .* /$mount/keep/own$" listed
-    is 34 grep -c '' listed
+    grep "folder  .* /$mount/tmp/returned$" listed
+    is 35 grep -c '' listed
 
     keelfs update "$mount/$mount/tmp/updated" --create --ttl 0 -- echo precious
     echo precious | keelfs write "/$mount/tmp/written" --ttl 0

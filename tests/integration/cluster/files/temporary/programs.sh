@@ -22,6 +22,10 @@ check() (
     echo a >f
     [ -z "$3" ] || set_attribute ttl "$3" f
     set_attribute default-ttl '2h inside' .
+    if [ "$4" = refused ]; then
+        refused 'cross-device' eval "$1"
+        return
+    fi
     eval "$1" </dev/null
     is "$4" outcome "$2"
 )
@@ -34,8 +38,11 @@ done <<<"$ROWS"
 
 # shellcheck disable=SC2016 # check expands it
 in_tree='/${PWD#*/mnt1/}/f'
-for command in "keelfs write $in_tree" "keelfs cp /etc/passwd :$in_tree" "keelfs txn --write $in_tree=/etc/passwd"; do
+for command in "keelfs write $in_tree" "keelfs cp /etc/passwd :$in_tree"; do
     check "$command" f 0 none
     check "$command" f 1h none
     check "$command" f '' new
 done
+check "keelfs txn --write $in_tree=/etc/passwd" f 0 none
+check "keelfs txn --write $in_tree=/etc/passwd" f 1h stays
+check "keelfs txn --write $in_tree=/etc/passwd" f '' stays
