@@ -7,6 +7,7 @@
 //! This prevents mistakes, and is no protection: a path in the tree, such as `/app/note`, is not checked.
 
 use crate::cli::args::GivenPath;
+use crate::cli::args::values::Ttl;
 use crate::cli::resolve;
 use crate::client::TreePath;
 use crate::machine::console::shell_word;
@@ -15,7 +16,10 @@ use crate::machine::process::within;
 use crate::machine::remote::Remote;
 use crate::text::plain;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// What a subcommand does at a path. If no file is there, every kind of change is checked as the creation of one.
@@ -23,14 +27,23 @@ use std::path::{Path, PathBuf};
 pub enum Change {
     /// Only creates: an existing file stays as it is.
     Create,
-    /// Changes the content or the expiry of a file, or the entries of a directory.
+    /// Changes the content of a file or the entries of a directory, or ends an expiry.
     Write,
+    /// A [`Change::Write`] that also sets an expiry, and so will remove all names of the file.
+    Expire,
     /// Changes the entries of a directory, and of all directories below. For any other file, it is [`Change::Unlink`].
     Restore,
     /// Removes or replaces the name.
     Unlink,
     /// Removes the name, and all names below.
     UnlinkAll,
+}
+
+impl Change {
+    /// A write with this argument `--ttl`.
+    pub fn with_ttl(ttl: Option<Ttl>) -> Change {
+        if ttl.is_some_and(|ttl| ttl.ns > 0) { Change::Expire } else { Change::Write }
+    }
 }
 
 /// Fails if the argument `given` leads through a mount that would refuse this change. `path` is the path in the tree
@@ -103,7 +116,7 @@ fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
     // If `local` is no directory, a restore creates or replaces the name, which changes only the parent.
     let change = if requested == Change::Restore && !local.is_dir() { Change::Unlink } else { requested };
-    let is_write = matches!(change, Change::Write | Change::Restore);
+    let is_write = matches!(change, Change::Write | Change::Expire | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
 
     // Given a symbolic link, some subcommands replace the link, which changes its parent, and others write to its
@@ -117,10 +130,44 @@ fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     if is_write {
         check_writable(local)?;
     }
+    match &file {
+        Some(file) if is_unlink => check_sticky(local, file)?,
+        Some(file) if change == Change::Expire && !is_owner(file) => check_all_names_removable(local, file)?,
+        _ => {}
+    }
 
     // `is_dir` follows a symbolic link. A removal takes away only the link, and nothing below the link's target.
     let is_recursive = change == Change::Restore || (change == Change::UnlinkAll && !is_link);
     Ok(if is_recursive && local.is_dir() { vec![local.into()] } else { Vec::new() })
+}
+
+/// Checks that the caller may remove the only name of a file. The directories of further names are unknown.
+fn check_all_names_removable(local: &Path, file: &Metadata) -> io::Result<()> {
+    if !file.is_dir() && file.nlink() > 1 {
+        return Err(Errno::PERM.into());
+    }
+    check_writable(&parent_of(local, file))?;
+    check_sticky(local, file)
+}
+
+/// In a sticky directory, only the owner of a file or of the directory may remove the file.
+fn check_sticky(local: &Path, file: &Metadata) -> io::Result<()> {
+    if is_owner(file) {
+        return Ok(());
+    }
+    let directory = parent_of(local, file).metadata()?;
+    let is_sticky = directory.mode() & libc::S_ISVTX != 0;
+    if is_sticky && !is_owner(&directory) { Err(Errno::PERM.into()) } else { Ok(()) }
+}
+
+/// The path of a directory may be `.`, which does not show its parent.
+fn parent_of(local: &Path, file: &Metadata) -> PathBuf {
+    if file.is_dir() { local.join("..") } else { local.with_file_name(".") }
+}
+
+fn is_owner(file: &Metadata) -> bool {
+    let caller = rustix::process::geteuid();
+    caller.is_root() || caller.as_raw() == file.uid()
 }
 
 /// Checks that the entries of a directory may be changed, and returns its subdirectories. As for rm(1), an empty

@@ -4,7 +4,7 @@
 //! reads it from the computed attributes `user.keelfs.ttl` and `user.keelfs.expires`.
 //!
 //! A *folder for temporary files* is a directory with a `default-ttl` such as `1h inside`. A file that is created below
-//! the folder is a *temporary file*: it expires, unless it is moved out of the folder.
+//! the folder or moved there is a *temporary file*: it expires, unless it is moved out of the folder.
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -12,7 +12,8 @@ use super::path::TreePath;
 use crate::fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
 use crate::proxy::{Failure, ask};
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::OptionFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,20 +36,33 @@ pub(crate) struct Expiring {
 }
 
 impl Client {
-    /// The time until a file expires, rounded up to seconds. `None`: it does not expire.
+    /// The time until a file expires, rounded up to seconds. `None`: it does not expire. A symbolic link is refused.
     pub async fn ttl(&self, path: impl AsRef<Path>) -> Result<Option<Duration>> {
-        let read = |path| async move { Ok(self.on_file(&path, |file| self.seconds_left(file.ino)).await?) };
+        let read = |path| async move { self.on_file_but_no_link(&path, |ino| self.seconds_left(ino)).await };
         let seconds = TreePath::with(path.as_ref(), "read the expiry of", read).await?;
         Ok(seconds.map(Duration::from_secs))
     }
 
     /// Let a file expire after this time: the cluster then removes it. With `None` or zero, it no longer expires.
+    /// A symbolic link is refused.
     pub async fn set_ttl(&self, path: impl AsRef<Path>, ttl: Option<Duration>) -> Result {
         let set = |path| async move {
             let expiry = expiry(ttl)?;
-            Ok(self.on_file(&path, |file| self.run(Command::SetExpiry { ino: file.ino, expiry })).await?)
+            self.on_file_but_no_link(&path, |ino| self.run(Command::SetExpiry { ino, expiry })).await
         };
         TreePath::with(path.as_ref(), "set the expiry of", set).await
+    }
+
+    /// As [`Client::on_file`]. A symbolic link has an expiry of its own, but the caller may mean that of the target.
+    async fn on_file_but_no_link<T, F>(&self, path: &TreePath, call: impl Fn(Ino) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let unless_link =
+            |file: Attributes| OptionFuture::from((file.kind != FileKind::Symlink).then(|| call(file.ino)));
+        let result = self.on_file(path, |file| unless_link(file).map(Option::transpose)).await?;
+        let why = "it is a symbolic link, which does not share the expiry of its target; name the target";
+        result.ok_or_else(|| Error::new(ErrorKind::WrongKind, why))
     }
 
     /// Whether a file has an expiry that does not come from a folder for temporary files. Replacing the file's content

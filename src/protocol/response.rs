@@ -21,6 +21,7 @@ use keelfs_net::{Message, NodeId};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::net::SocketAddr;
 
 /// The response of a node. The list of requests in `request.rs` says which variant answers which request, and what its
@@ -145,7 +146,8 @@ impl Response {
             // only if the client's certificate does not allow the request.
             Response::Failed(Failure::Refused(_)) => TryError::Denied,
             Response::Failed(Failure::Unknown) | Response::Unknown => TryError::Unknown,
-            other => TryError::Unreadable { why: format!("unexpected response type: {other:?}") },
+            // The error may be logged, so it must not show what the response has read from a file.
+            other => TryError::Unreadable { why: format!("unexpected response type: {:?}", discriminant(&other)) },
         }
     }
 }

@@ -91,8 +91,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 fn duration_ns(text: &str) -> Result<u64, String> {
-    syntax::parse_duration_ns(text.as_bytes())
-        .map_err(|_| format!("{text:?} is not a duration: use 30 (seconds), 30s, 5m, 1h30m, 7d or 2w"))
+    let advice = syntax::ambiguous_unit(text.as_bytes()).unwrap_or("use 30 (seconds), 30s, 5m, 1h30m, 7d or 2w");
+    syntax::parse_duration_ns(text.as_bytes()).map_err(|_| format!("{text:?} is not a duration: {advice}"))
 }
 
 /// A number of bytes.

@@ -75,7 +75,7 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
 /// Replaces the content of a file. With `if_version`, the file must have that version.
 async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, given).await?;
-    access::check(remote, given, path, Change::Write).await?;
+    access::check(remote, given, path, Change::with_ttl(args.ttl)).await?;
     let input = Input::open(&args.file)?;
     remote
         .with_tree(async |client| {

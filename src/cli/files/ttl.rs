@@ -25,7 +25,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
 
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
-            access::check(remote, &args.at.path, path, Change::Write).await?;
+            access::check(remote, &args.at.path, path, Change::with_ttl(args.duration)).await?;
             // `set_ttl` removes the expiry if the duration is 0.
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
@@ -56,14 +56,11 @@ async fn expiring(client: &Client, path: &TreePath, target: &TreePath) -> ExitRe
     Ok(all)
 }
 
-/// A warning for a symbolic link or a directory, whose printed time to live may mislead: it says nothing about the
-/// link's target, or the directory's files. `set` is the time to live that the user has just set, if any.
+/// A warning for a directory, whose printed time to live may mislead: it says nothing about the directory's files.
+/// `set` is the time to live that the user has just set, if any.
 async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     match client.metadata(path).await.ok()?.kind() {
-        FileKind::Symlink => {
-            Some(format!("this is the expiry of the symbolic link {path}, not of its target; name that file"))
-        }
         FileKind::Directory if is_to_expire => Some(format!(
             "{path} expires only once it is empty, and its files keep their expiries; for new files, set its ttl back to 0, \
              and set its attribute keelfs.default-ttl, such as '1h unchanged'"

@@ -18,8 +18,8 @@
 //! * The flags `XATTR_CREATE` and `XATTR_REPLACE` are ignored for virtual attributes.
 
 pub use super::values::{
-    parse_date, parse_duration_ns, parse_expires, parse_quota, parse_size, parse_ttl, quota_text, seconds_rounded_up,
-    strip_inside,
+    ambiguous_unit, parse_date, parse_duration_ns, parse_expires, parse_quota, parse_size, parse_ttl, quota_text,
+    seconds_rounded_up, strip_inside,
 };
 
 use super::arguments::{ExpiryChange, Quota, XattrMode};
@@ -42,6 +42,9 @@ pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 /// keeps an upgrade reversible. `raft::base::hold` explains the name.
 #[doc(hidden)]
 pub const FORMAT_HOLD_ATTRIBUTE: &str = "trusted.keelfs.nightly.:format-hold";
+
+/// The log shows at most so much of a value that was refused, in bytes.
+const SHOWN_BYTES_MAX: usize = 60;
 
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +108,25 @@ impl Virtual {
     }
 }
 
+/// Why this value of an attribute is invalid, for a log. `name` is the full name of the attribute.
+pub fn why_invalid(name: &[u8], value: &[u8]) -> String {
+    let attribute = virtual_name(name).and_then(Virtual::named);
+    let (line, _) = split_where(value, |b| b == b'\n');
+    let has_duration =
+        matches!(attribute, Some(Virtual::Ttl | Virtual::DefaultTtl | Virtual::Cas | Virtual::CasStaged));
+    let advice = ambiguous_unit(line).filter(|_| has_duration).unwrap_or(advice(name));
+
+    // Any other value may be the content of a file, even in its first line, and also under a mistyped name.
+    let is_setting = matches!(attribute, Some(Virtual::Ttl | Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota));
+    let name = name.escape_ascii();
+    if is_setting {
+        let shown = line.get(..SHOWN_BYTES_MAX).unwrap_or(line).escape_ascii();
+        format!("cannot set {name} to \"{shown}\": {advice}")
+    } else {
+        format!("cannot set {name}: {advice}")
+    }
+}
+
 /// Advice for a user whose value for an attribute was refused. `name` is the full name of the attribute.
 pub fn advice(name: &[u8]) -> &'static str {
     match virtual_name(name).and_then(Virtual::named) {
@@ -114,7 +136,8 @@ pub fn advice(name: &[u8]) -> &'static str {
         Some(Virtual::ReplaceIf) => "use a version, such as 912",
         Some(Virtual::Ttl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
         Some(Virtual::DefaultTtl) => {
-            "use a duration and the word unchanged or inside, as in 1h unchanged, or 0 to remove it"
+            "use a duration and a word, as in 1h unchanged, or 0 to remove it; files expire after their last change \
+             (unchanged), after their creation (inside), or even after they were moved out (own)"
         }
         Some(Virtual::Expires) => {
             "use a future date (2027-12-25), a time with its zone (2027-12-25T18:00:00+01:00), or seconds since 1970 \
@@ -197,11 +220,10 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     }
 }
 
-/// Parse a value of `default-ttl`: a plain `DURATION`, or one with a word that makes the directory a folder for
-/// temporary files. With `DURATION inside`, files expire so long after their creation; with `DURATION unchanged`, so
-/// long after their last change.
+/// Parse a value of `default-ttl`: a duration, and one of the words `inside`, `unchanged` and `own`
+/// (`state/expiry_setting.rs` explains them).
 ///
-/// A duration of 0 clears the setting in all three forms. For the two forms with a word, the state machine does that.
+/// A duration of 0 needs no word, and clears the setting. For `inside` and `unchanged`, the state machine does that.
 fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
     if let Some(duration) = strip_inside(value) {
         return Ok(Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? });
@@ -209,7 +231,13 @@ fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
     if let Some(duration) = strip_word(value, b"unchanged") {
         return Ok(Command::SetUnchangedTtl { ino, ttl_ns: parse_duration_ns(duration)? });
     }
-    let ttl_ns = parse_duration_ns(value)?;
+    let before_own = strip_word(value, b"own");
+    let ttl_ns = parse_duration_ns(before_own.unwrap_or(value))?;
+    // Backups of all releases store the form `own` as nanoseconds without a word, and tar(1) sets that text as it is.
+    let is_from_backup = value.strip_suffix(b"ns").is_some_and(|digits| parse_decimal(digits).is_ok());
+    if ttl_ns > 0 && before_own.is_none() && !is_from_backup {
+        return Err(Refusal::Invalid);
+    }
     Ok(Command::SetDefaultTtl { ino, ttl_ns: (ttl_ns > 0).then_some(ttl_ns) })
 }
 
@@ -438,12 +466,14 @@ mod tests {
         assert_eq!(command("replace-if", "12\n"), command("replace-if", "12"));
         assert_eq!(command("replace-if", ""), Err(BAD));
         let ttl_ns = Some(300 * SECOND_NS);
-        assert_eq!(command("default-ttl", "5m"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns }));
+        for value in ["5m own", "300000000000ns"] {
+            assert_eq!(command("default-ttl", value), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns }));
+        }
         assert_eq!(command("default-ttl", "0"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns: None }));
         for value in ["5m inside", " 300  INSIDE\n", "5 min inside"] {
             assert_eq!(command("default-ttl", value), Ok(Command::SetInsideTtl { ino: INO, ttl_ns: 300 * SECOND_NS }));
         }
-        for value in ["inside", " inside", "5minside", "5m inside inside", "5m outside"] {
+        for value in ["5m", "300", "5mins", "own", "inside", " inside", "5minside", "5m inside inside", "5m outside"] {
             assert_eq!(command("default-ttl", value), Err(BAD), "{value:?}");
         }
         assert_eq!(command("ttl", "5m inside"), Err(BAD));

@@ -28,30 +28,27 @@ pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
     }
 
     let mut total_ns = 0_u64;
-    // `M` means months. But a user who writes other units in capitals too, as in `1H30M`, probably means minutes. So
-    // that combination is refused.
-    let mut has_months = false;
-    let mut has_other_capitals = false;
     let mut rest = text;
     // Each round reads a number, its unit, and the separators before the next number.
     loop {
         let (number, after_number) = split_where(rest, |b| !is_numeric(b));
         let (unit, after_unit) =
             split_where(after_number.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
-        has_months |= unit == b"M";
-        has_other_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
-
         let unit_ns = time_unit_ns(unit).ok_or(Refusal::Invalid)?;
         let part_ns = quantity(number, unit_ns).ok_or(Refusal::Invalid)?;
         total_ns = total_ns.checked_add(part_ns).ok_or(Refusal::Invalid)?;
 
         (_, rest) = split_where(after_unit, |b| !is_separator(b));
         if rest.is_empty() {
-            break;
+            return Ok(total_ns);
         }
     }
+}
 
-    if has_months && has_other_capitals { Err(Refusal::Invalid) } else { Ok(total_ns) }
+/// Why a text with durations was refused, if the reason is the unit `M`.
+pub fn ambiguous_unit(text: &[u8]) -> Option<&'static str> {
+    let has_unit = text.split(|b| !b.is_ascii_alphabetic()).any(|word| word == b"M");
+    has_unit.then_some("M could mean minutes or months, so write min or months")
 }
 
 /// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4 MiB` (multiples of 1024), `4MB` (of 1000).
@@ -80,11 +77,13 @@ fn size_unit_bytes(unit: &[u8]) -> Option<u64> {
     base.checked_pow(exponent)
 }
 
-/// The number of nanoseconds in a unit of time. As in systemd, `m` is a minute and `M` a month. All other units may
-/// have any letter case. A month has 30.44 days, and a year 365.25.
+/// The number of nanoseconds in a unit of time, which may have any letter case. Only `M` is refused: it is a month in
+/// systemd, and a minute elsewhere. A month has 30.44 days, and a year 365.25.
 fn time_unit_ns(unit: &[u8]) -> Option<u64> {
-    let unit = if unit == b"M" { b"month".into() } else { unit.to_ascii_lowercase() };
-    Some(match unit.as_slice() {
+    if unit == b"M" {
+        return None;
+    }
+    Some(match unit.to_ascii_lowercase().as_slice() {
         b"ns" | b"nsec" | b"nanos" => 1,
         // The last spelling is `µs` in UTF-8.
         b"us" | b"usec" | b"\xc2\xb5s" => 1_000,
@@ -328,7 +327,7 @@ mod tests {
             ("1h 30min", 5_400),
             ("2 days", 172_800),
             ("1hour  12min 5s", 4_325),
-            ("1M", 2_630_016),
+            ("1month", 2_630_016),
             ("1.5h", 5_400),
             ("2000ms", 2),
             (" 30\n", 30),
@@ -336,7 +335,6 @@ mod tests {
             ("5 Min", 300),
             ("30min 1H", 5_400),
             ("1 hour, 30 minutes", 5_400),
-            ("1h30M", 3_600 + 30 * 2_630_016),
         ];
         for (text, seconds) in good {
             assert_eq!(parse_duration_ns(text.as_bytes()), Ok(seconds * SECOND_NS), "{text}");
@@ -355,7 +353,8 @@ mod tests {
             "1.",
             "1h30",
             "30 40s",
-            "1H30M",
+            "5M",
+            "1h30M",
             "1,5h",
             "18446744073s 1000000000ns",
             "0x10",

@@ -3,7 +3,7 @@
 //! A new inode gets its deadline from the default of its directory, the attribute `default-ttl`. The default has three
 //! forms:
 //!
-//! * `1h`: each new entry of the directory expires after an hour, wherever it is moved.
+//! * `1h own`: each new entry of the directory expires after an hour, wherever it is moved.
 //! * `1h inside`: the directory is a folder for temporary files (`commands/temporary.rs`). A file that is created below
 //!   it expires after an hour, unless it has been moved out of the folder.
 //! * `1h unchanged`: as `inside`, but each change of the file renews its deadline.
@@ -41,7 +41,7 @@ impl<T> ExpirySetting<T> {
         }
     }
 
-    /// The text that follows the value in an extended attribute.
+    /// The text that follows the value in an extended attribute of a backup.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             ExpirySetting::Unset | ExpirySetting::Plain(_) => "",

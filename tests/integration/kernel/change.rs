@@ -171,7 +171,7 @@ impl Change {
                 open()?.lock()?;
                 set(&f, "user.keelfs.ttl", b"1d")?;
                 set(&f, "user.keelfs.ephemeral", b"session")?;
-                set(&d, "user.keelfs.default-ttl", b"1d")?;
+                set(&d, "user.keelfs.default-ttl", b"1d own")?;
             }
             Kind::Link => fs::hard_link(&f, &other)?,
             Kind::UnlinkOther => fs::remove_file(&other)?,

@@ -9,7 +9,7 @@
 //! * [`access`]: who may read, write or execute an inode.
 //! * [`lookup`]: when a lookup needs that check.
 //! * [`owner`]: who may change an inode's attributes.
-//! * [`removal`]: who may remove a name.
+//! * [`removal`]: who may remove a name, or let a file expire.
 
 mod access;
 mod lookup;

@@ -1,4 +1,4 @@
-//! Checks that the caller may remove or rename the entries of a directory.
+//! Checks that the caller may remove or rename the entries of a directory, or let a file expire.
 //!
 //! In a *sticky* directory, such as `/tmp`, an unprivileged user may remove a file only if that user owns the file or
 //! the directory.
@@ -8,7 +8,7 @@ use crate::callers::mounts::{self, MountPoint};
 use crate::callers::rights::{self, EXECUTE, WRITE};
 use crate::operations::call::{Call, typed};
 use fuser::Errno;
-use keelfs_fs::{Attributes, FileKind, Ino, Query, Step};
+use keelfs_fs::{Attributes, ExpiryChange, FileKind, Ino, Query, Step};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -41,6 +41,49 @@ impl Call {
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
     }
 
+    /// [`Call::check_may_expire`], if this change sets an expiry.
+    pub async fn check_expiry_change(&self, ino: Ino, expiry: ExpiryChange) -> Result<(), Errno> {
+        match expiry {
+            ExpiryChange::Keep | ExpiryChange::Clear => Ok(()),
+            ExpiryChange::After { .. } | ExpiryChange::At { .. } | ExpiryChange::InsideAt { .. } => {
+                self.check_may_expire(ino).await
+            }
+        }
+    }
+
+    /// `EPERM` unless the caller owns the file, or may remove it. An expiry removes all names of a file, but it arrives
+    /// as an extended attribute, so the kernel has checked only that the caller may write.
+    pub async fn check_may_expire(&self, ino: Ino) -> Result<(), Errno> {
+        let file = self.ask_for_change(ask::attributes(ino)).await?;
+        // The state machine refuses a deleted file, with an error that says so.
+        if file.nlink == 0 || self.check_owner_strictly(&file).is_ok() {
+            return Ok(());
+        }
+        match Box::pin(self.check_all_names_removable(&file)).await {
+            Err(Errno::EPERM | Errno::EACCES) => {
+                let message = format!(
+                    "user {} cannot set an expiry: that needs the file's owner, or the right to remove its only name",
+                    self.credentials.uid
+                );
+                self.mounted.warnings.warn(&message, &message);
+                Err(Errno::EPERM)
+            }
+            // The file has lost its name since the first query.
+            Err(Errno::ENOENT) => Err(Errno::ESTALE),
+            checked => checked,
+        }
+    }
+
+    /// Check that the caller may remove the only name of a file. No query tells the directories of further names.
+    async fn check_all_names_removable(&self, file: &Attributes) -> Result<(), Errno> {
+        if file.kind != FileKind::Directory && file.nlink > 1 {
+            return Err(Errno::EPERM);
+        }
+        let directory = self.ask_for_change(ask::parent(file.ino)).await?;
+        self.check_access(&directory, WRITE | EXECUTE).await?;
+        self.check_sticky_file(&directory, file)
+    }
+
     /// Check that the caller may run a *transaction*, which changes several names of this directory in one command. The
     /// caller must have the rights to take the same steps with `rename(2)` and `unlink(2)`. A transaction arrives as an
     /// extended attribute, so the kernel has checked only that the caller may write.
@@ -67,7 +110,7 @@ impl Call {
         Ok(())
     }
 
-    /// `EPERM` if the sticky bit keeps the caller of a transaction from removing this file. Each file needs this check,
+    /// `EPERM` if the sticky bit keeps the caller from removing this file. Each file of a transaction needs this check,
     /// although the directory has passed: in a user namespace, the caller's capability covers only the inodes whose ids
     /// are mapped there.
     fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {

@@ -20,9 +20,6 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::UNIX_EPOCH;
 
-/// The log shows at most so much of a value that was refused, in bytes.
-const SHOWN_BYTES_MAX: usize = 60;
-
 impl Call {
     pub async fn set_xattr(&self, ino: Ino, name: &OsStr, value: Bytes, flags: i32) -> Result<(), Errno> {
         if let Some(kind) = AclKind::named(name.as_bytes()) {
@@ -31,7 +28,9 @@ impl Call {
         let mode = translate::xattr_mode(flags)?;
         let refused = |refusal: Refusal| {
             if refusal == Refusal::Invalid {
-                self.log_invalid(name, &value);
+                // The caller gets only an error number.
+                let message = syntax::why_invalid(name.as_bytes(), &value);
+                self.mounted.warnings.warn(&message, &message);
             }
             of_refusal(&refusal)
         };
@@ -46,6 +45,7 @@ impl Call {
             Some(Virtual::CasStaged) => {
                 let cas = StagedCas::parse(&value).map_err(refused)?;
                 self.check_xattr_change(ino, name).await?;
+                self.check_expiry_change(ino, cas.expiry).await?;
                 Box::pin(self.swap_staged(ino, cas)).await
             }
             Some(Virtual::Expires) if is_past_date(&value) => Err(refused(Refusal::Invalid)),
@@ -62,14 +62,10 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // In a *folder for temporary files*, new files expire at any depth, even in subdirectories to which the
-            // caller has no access. So only the owner may make or change such a folder.
+            // A default deletes the files of other users, even in directories to which the caller has no access.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
-                let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
-                if makes_folder || self.is_temporary_folder(ino).await? {
-                    let directory = self.ask_for_change(ask::attributes(ino)).await?;
-                    self.check_owner_strictly(&directory)?;
-                }
+                let directory = self.ask_for_change(ask::attributes(ino)).await?;
+                self.check_owner_strictly(&directory)?;
                 self.submit(command).await.map(drop)
             }
             // A program may set the expiry of an `O_TMPFILE` file before it gives the file a name, so that the file
@@ -77,31 +73,21 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            Command::Replace { ino, expected, .. } => {
+            Command::SetExpiry { ino, expiry } => {
+                self.check_expiry_change(ino, expiry).await?;
+                self.submit(command).await.map(drop)
+            }
+            Command::SetEphemeral { ino, ephemeral: true } => {
+                self.check_may_expire(ino).await?;
+                self.submit(command).await.map(drop)
+            }
+            Command::Replace { ino, expected, expiry, .. } => {
+                self.check_expiry_change(ino, expiry).await?;
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
             }
             command => self.submit_with(command, body).await.map(drop),
         }
-    }
-
-    /// Whether this directory is a folder for temporary files. Its `default-ttl` then has a space and a word after the
-    /// duration, as in `1h unchanged`.
-    async fn is_temporary_folder(&self, ino: Ino) -> Result<bool, Errno> {
-        match self.ask_for_change(ask::xattr(ino, "user.keelfs.default-ttl".into())).await {
-            Err(errno) if errno == Errno::ENODATA => Ok(false),
-            value => Ok(value?.contains(&b' ')),
-        }
-    }
-
-    /// Log why a value is invalid, because the caller gets only an error number.
-    fn log_invalid(&self, name: &OsStr, value: &[u8]) {
-        // Only the first line is shown. The rest of a `cas` is the content of a file.
-        let line = value.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let shown = line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii();
-        let advice = syntax::advice(name.as_bytes());
-        let message = format!("cannot set {} to \"{shown}\": {advice}", name.as_bytes().escape_ascii());
-        self.mounted.warnings.warn(&message, &message);
     }
 
     pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {

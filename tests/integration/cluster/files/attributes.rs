@@ -109,7 +109,7 @@ fn lifetimes(cluster: &Cluster) {
 
     let directory = cluster.at(1).join("spool");
     fs::create_dir(&directory).expect("a directory");
-    xattr::set(&directory, "default-ttl", "1h").expect("a default lifetime");
+    xattr::set(&directory, "default-ttl", "1h own").expect("a default lifetime");
     fs::write(cluster.at(2).join("spool/job"), "x").expect("a write");
     assert!((3500..=3600).contains(&seconds(&directory.join("job"), "ttl")));
     println!("ttl, expires and default-ttl read back on another mount");

@@ -16,6 +16,17 @@ fn changes_renew_an_expiry_and_commands_warn_of_what_stays() {
     script(&Cluster::start(1, [1]), include_str!("temporary/unchanged.sh"));
 }
 
+/// Holds [E3].
+#[test]
+fn what_is_moved_in_expires_and_no_link_spreads_an_expiry() {
+    script(&Cluster::start(1, [1]), include_str!("temporary/links.sh"));
+}
+
+#[test]
+fn an_expiry_needs_the_owner_or_the_right_to_remove() {
+    script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("temporary/rights.sh"));
+}
+
 /// Holds [E3], [B3].
 #[test]
 fn backups_and_snapshots_know_which_expiries_end_outside() {

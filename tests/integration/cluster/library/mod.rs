@@ -214,7 +214,7 @@ async fn a_large_write_has_the_results_of_a_small_one_while_its_directory_change
     let (client, data, top) = (connect(&cluster, 1).await, pattern(3 * MIB), cluster.at(1));
     client.create_dir("/old").await.expect("a directory");
     let flags = rustix::fs::XattrFlags::empty();
-    rustix::fs::setxattr(top.join("old"), "user.keelfs.default-ttl", b"1h", flags).expect("a default");
+    rustix::fs::setxattr(top.join("old"), "user.keelfs.default-ttl", b"1h own", flags).expect("a default");
     for (path, data) in [("/old/small", &data[..1]), ("/old/large", &data[..])] {
         for expires in [true, false] {
             client.write(path, data).await.expect("a write");

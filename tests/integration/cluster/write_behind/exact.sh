@@ -49,7 +49,7 @@ exits_with 42 flock mnt1/d/b flock --nonblock --conflict-exit-code 42 other/d/b 
 flock other/d/b true
 
 # A new file expires.
-set_attribute default-ttl 1 mnt1/d
+set_attribute default-ttl '1 own' mnt1/d
 queue_writes mnt1/d/c
 soon test ! -e mnt1/d/c
 

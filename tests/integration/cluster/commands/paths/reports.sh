@@ -24,6 +24,6 @@ says 'name its target' keelfs locks mnt1/outside
 says 'name its target' keelfs ttl --recursive mnt1/outside
 
 # A link has its own expiry.
-keelfs ttl /current 1h
+setfattr -h -n keelfs.ttl -v 1h mnt1/current
 says /current keelfs ttl --recursive /current
 has_said /release/f

@@ -41,6 +41,15 @@ keelfs backup /copy --since before.tar --to ended.tar
 keelfs restore before.tar /ended --then ended.tar
 is own:/tmp/own expiries /ended
 
+# A default with the word `own` is saved without that word. It comes back, also through tar.
+mkdir mnt1/leases mnt1/untarred
+set_attribute default-ttl '1h own' mnt1/leases
+keelfs backup /leases --to leases.tar
+keelfs restore leases.tar /restored
+tar -xf leases.tar -C mnt1/untarred --xattrs --xattrs-include='*'
+is '3600 own' attribute default-ttl mnt1/restored
+is '3600 own' attribute default-ttl mnt1/untarred
+
 # tar creates the files of an increment in the folder, where they would get its expiry.
 keelfs backup /app --to first.tar
 echo more >>mnt1/app/tmp/permanent

@@ -49,15 +49,15 @@ no_match expired said
 is none keelfs ttl --recursive /kept
 test -e mnt1/kept/locked
 
-# The permission to write does not suffice for a folder.
+# The permission to write does not suffice for a default.
 chmod 755 .
 mkdir -m 777 mnt1/team
 as_user() { setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.keelfs.default-ttl -v "$1" mnt1/team; }
 refused 'not permitted' as_user '1h inside'
 refused 'not permitted' as_user '1h unchanged'
-as_user 1h
+refused 'not permitted' as_user '1h own'
 set_attribute default-ttl '9h unchanged' mnt1/team
-refused 'not permitted' as_user 1h
+refused 'not permitted' as_user 0
 refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -x user.keelfs.default-ttl mnt1/team
 chown 1000 mnt1/team
 as_user '1h unchanged'
@@ -65,7 +65,9 @@ as_user '1h unchanged'
 echo secret >mnt1/secret
 ln -s secret mnt1/link
 keelfs snapshot create before
-says 'not of its target' keelfs ttl /link 1h
+for ttl in '' 0 1h; do
+    refused 'symbolic link' keelfs ttl /link $ttl
+done
 says 'snapshots keep' keelfs ttl /secret 1h
 says 'snapshots keep' keelfs write /secret --ttl 1h </dev/null
 says 'once it is empty' keelfs ttl /kept 1h

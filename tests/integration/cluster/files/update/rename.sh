@@ -16,7 +16,7 @@ for mount in mnt1 behind; do
     setfattr -n user.colour -v blue "$directory/rich"
     setfattr -n trusted.level -v 3 "$directory/rich"
     setfacl -d -m u:1000:rw "$directory"
-    set_attribute default-ttl 1h "$directory"
+    set_attribute default-ttl '1h own' "$directory"
     for name in plain rich; do
         before=$(identity "$directory/$name")
         ln -sf "$directory/$name" link
