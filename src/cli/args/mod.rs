@@ -246,8 +246,7 @@ pub enum Subcommand {
         after_help = "The command gets the content on its standard input. Its output replaces the content in one step, unless the \
         file has changed meanwhile. In that case the command runs again. The file keeps its owner, permissions, attributes and \
         expiry. Without --rename, it also keeps its inode, so a program that is reading continues in the new content.\
-        \n\nA command that does not read its input may print only a message. So before its output replaces a content, \
-        you are asked at a prompt, and a script gets a warning.\
+        \n\nThe update fails if the command does not read its input, unless --ignore-input is given.\
         \n\nThe exit code is 3 if others have changed the file until --timeout. After exit code 5, the update may \
         have been made. After any other failure, keelfs has changed nothing; an edit by the command itself stays.\n\n\
         Examples:\n  keelfs update /srv/shared/config.json --rename -- jq '.replicas += 1'\n  \

@@ -16,13 +16,13 @@ pub struct UpdateArgs {
     /// Treat a missing file as empty, and create it
     #[arg(long)]
     pub create: bool,
-    /// Neither ask nor warn if the command does not read its standard input, as with `echo new`
+    /// Store the output of a command that does not read its standard input, such as `echo new`
     #[arg(long)]
     pub ignore_input: bool,
     /// Remove the file after this time: 30 (seconds), 5m, 7d; 0: remove its expiry [default: keep its expiry]
     #[arg(long, value_name = "DURATION")]
     pub ttl: Option<Ttl>,
-    /// Begin no new try after this time, which excludes the wait for your answer; 0: try once
+    /// Begin no new try after this time; 0: try once
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub timeout: Duration,
     /// The program and its arguments; no shell reads them

@@ -1,7 +1,7 @@
 //! `keelfs update` and `keelfs sync`, which work on files of a mount, and need no connection to the nodes.
 
 use crate::cli::args::{SyncArgs, UpdateArgs};
-use crate::cli::output::{Output, confirm, with_bytes};
+use crate::cli::output::{Output, with_bytes};
 use crate::machine::error::ExitResult;
 use crate::machine::files::{self, update::Update};
 use serde_json::{Value, json};
@@ -20,7 +20,6 @@ pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
         renames: rename,
         timeout,
         ignores_input: ignore_input,
-        ask: confirm,
     };
     let tries = update.run()?;
     if output.json {

@@ -1,6 +1,5 @@
 //! Runs the command of `keelfs update` as a filter: it gets the old content of a file on standard input, and prints the
-//! new content. A user may mistakenly give a command that ignores its input, or edits the file itself. So this also
-//! records what the command has read and written, by which the module `refusals` recognizes such commands.
+//! new content. This also finds out whether the command has read its input.
 
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
 use crate::text::{plain, printable, size};
@@ -20,9 +19,6 @@ pub struct Filtered {
     pub output: Vec<u8>,
     /// Whether the command has read its standard input.
     pub has_read: bool,
-    /// How many bytes the command and its children have written besides the output, for example to files. 0 if the
-    /// kernel does not count them.
-    pub other_bytes: u64,
 }
 
 /// Runs the command `words`. Fails unless it exits with 0, and prints at most `bytes_max` bytes.
@@ -31,7 +27,6 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
 
     let mut input_file = in_memory(input)?;
-    let written_before = bytes_written();
     let mut child = start(Command::new(program).args(arguments), input_file.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
 
@@ -46,19 +41,11 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     // The command shares the position of `input_file`, so its reads move that position. A command that opens
     // /dev/stdin, or maps its input, only changes the access time, which `in_memory` has set to the epoch.
     let has_read = input_file.stream_position()? > 0 || input_file.metadata()?.accessed()? != UNIX_EPOCH;
-    // Since `wait`, the count of this process includes all writes of the command, also those to its output pipe.
-    let other_bytes = bytes_written().saturating_sub(written_before + output.len() as u64);
     match (status.code(), status.signal()) {
-        (Some(0), _) => Ok(Filtered { output, has_read, other_bytes }),
+        (Some(0), _) => Ok(Filtered { output, has_read }),
         (Some(code), _) => Err(failed(format!("has failed with exit code {code}"))),
         (None, signal) => Err(failed(format!("was killed by signal {}", signal.unwrap_or_default()))),
     }
-}
-
-/// How many bytes this process has written, together with the children that it has waited for.
-fn bytes_written() -> u64 {
-    let counts = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    counts.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
 }
 
 /// Read to the end, unless there are more than `bytes_max` bytes.

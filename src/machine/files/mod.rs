@@ -5,8 +5,7 @@
 //!
 //! 1. It reads the file and its version.
 //! 2. The module `filter` runs `sed`.
-//! 3. The modules `refusals` and `unread` check that the output is a new content, and not just a message.
-//! 4. The module `swap`, or `draft` with `--rename`, stores the output if the version is still the same.
+//! 3. The module `swap`, or `draft` with `--rename`, stores the output if the version is still the same.
 //!
 //! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local
 //! file system would simply store such an attribute, and the step would seem to succeed. So the code uses the alias
@@ -14,10 +13,8 @@
 
 mod draft;
 mod filter;
-mod refusals;
 mod swap;
 pub mod sync;
-mod unread;
 pub mod update;
 
 use crate::client::TreePath;

@@ -12,9 +12,7 @@
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
-use super::refusals::FilterCheck;
 use super::swap::Swap;
-use super::unread::{Ask, FILTER_ADVICE, UnreadInput};
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
@@ -41,6 +39,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const DRAFT_WEIGHT: u32 = 2;
 /// The mode of a new file before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
+const FILTER_ADVICE: &str = "The command must be a filter, which reads standard input and prints the new content, \
+    such as `sed s/a/b/` or `sed d`. Many programs need `-` in place of the file's name, as in `ruff format -`";
 const EDIT_ADVICE: &str =
     "If the command has edited the file itself, that edit stays; run such commands under `flock` instead";
 const NO_INPUT_RESULT: &str =
@@ -56,12 +56,10 @@ pub struct Update {
     pub may_create: bool,
     /// A new file replaces the old one by a rename, so the name gets a new inode.
     pub renames: bool,
-    /// No attempt begins after this time. The wait for an answer of the user does not count.
+    /// No attempt begins after this time.
     pub timeout: Duration,
     /// The command need not read its input.
     pub ignores_input: bool,
-    /// Asks the user whether to accept the output of a command that has not read its input.
-    pub ask: Ask,
 }
 
 /// Why an attempt has not succeeded. Only the first two variants lead to another attempt.
@@ -71,7 +69,7 @@ enum AttemptError {
     /// The mount has no memory for a large content just now.
     NoMemory,
     /// The command has not acted as a filter, for this reason, so its output is not taken.
-    NoFilter(String),
+    NoFilter(&'static str),
     /// An error after which keelfs has certainly not changed the file.
     Unchanged(io::Error),
     /// An error after which the update may or may not have been made.
@@ -92,26 +90,21 @@ impl Update {
     /// Makes the update, and returns the number of attempts. If the file was or may have been changed, signals stay
     /// blocked afterwards, so that no signal ends the process before it has reported the outcome.
     pub fn run(&self) -> ExitResult<u32> {
-        let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
-        let mut unread = UnreadInput::new(&self.path, self.ask);
         let began = Instant::now();
-        // The time since the beginning, without the waits for the user's answers.
-        let elapsed = |unread: &UnreadInput| began.elapsed().saturating_sub(unread.waited);
         let mut tries = 0_u32;
         // The longest time that any attempt has spent on a draft. The latest attempt alone would not show how long a
         // draft takes, because it may have met its conflict early.
         let mut draft_time = Duration::ZERO;
         loop {
-            let attempt_began = elapsed(&unread);
+            let attempt_began = Instant::now();
             tries = tries.saturating_add(1);
             let mut draft_began = None;
-            let prepared = self.prepare(&mut filter_check, &mut unread, &mut draft_began);
+            let prepared = self.prepare(&mut draft_began);
             // Only errors that allow another attempt get past this `match`. They are reported if the time is up.
             let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(AttemptError::Conflict) => {
-                    let who = if filter_check.may_have_edited() { "the command itself or others" } else { "others" };
-                    (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
+                    (Exit::VersionMismatch, format!("it has changed during each of {tries} tries"))
                 }
                 Err(AttemptError::NoMemory) => {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
@@ -123,24 +116,19 @@ impl Update {
                 Err(AttemptError::Unknown(why)) => return Err(self.unknown(&why)),
             };
 
-            let left = self.timeout.saturating_sub(elapsed(&unread));
+            let left = self.timeout.saturating_sub(began.elapsed());
             if left.is_zero() {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
-            let attempt_time = elapsed(&unread).saturating_sub(attempt_began);
+            let attempt_time = attempt_began.elapsed();
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
             std::thread::sleep(random_pause(attempt_time, tries, draft_time).min(left));
         }
     }
 
     /// Does all of an attempt but its last step. Sets `draft_began` if the attempt begins to write a draft.
-    fn prepare(
-        &self,
-        filter_check: &mut FilterCheck,
-        unread: &mut UnreadInput,
-        draft_began: &mut Option<Instant>,
-    ) -> Result<Swap, AttemptError> {
-        let mut file = match open(&self.path, File::options().read(true)) {
+    fn prepare(&self, draft_began: &mut Option<Instant>) -> Result<Swap, AttemptError> {
+        let file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
         };
@@ -158,20 +146,7 @@ impl Update {
             return Err(AttemptError::Conflict);
         }
 
-        let Filtered { output: new, has_read, .. } = self.filter(&old, filter_check)?;
-        // If the command has not read its input, its output may be a mere message, which would destroy the content. A
-        // person who has typed the command is asked, and a script gets a warning.
-        let is_doubtful = !has_read && !old.is_empty() && !self.ignores_input;
-        if is_doubtful && unread.is_typed {
-            // The person may take hours to answer. Meanwhile an open file would prevent an unmount, and would keep its
-            // space on the disks even if it is removed. So the file is closed during the question.
-            drop(file);
-            unread.confirm(&new).map_err(AttemptError::NoFilter)?;
-            file = self.reopen(expected).ok_or(AttemptError::Conflict)?;
-        } else if is_doubtful {
-            unread.warn_once();
-        }
-
+        let new = self.filter(&old)?;
         if self.renames {
             *draft_began = Some(Instant::now());
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
@@ -191,12 +166,6 @@ impl Update {
             Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => Err(why),
             _ => Ok(()),
         }
-    }
-
-    /// Opens the file again. `None` unless it still has this version; the next attempt finds out what has happened.
-    fn reopen(&self, expected: u64) -> Option<File> {
-        let file = open(&self.path, File::options().read(true)).ok()?;
-        (version(&file).ok()? == expected).then_some(file)
     }
 
     /// Prepares the creation of a missing file. The command gets an empty input.
@@ -220,10 +189,7 @@ impl Update {
         };
         check_on_keelfs(&file, &self.path)?;
 
-        // The caller's `FilterCheck` remembers earlier attempts, to recognize a command that edits the file itself.
-        // That needs an old content, which a missing file lacks. So a new `FilterCheck` will do.
-        let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
-        let new = self.filter(b"", &mut filter_check)?.output;
+        let new = self.filter(b"")?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -231,16 +197,24 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    /// Runs the command on the old content, and checks that it has acted as a filter.
-    fn filter(&self, old: &[u8], filter_check: &mut FilterCheck) -> Result<Filtered, AttemptError> {
-        let filtered = filter::run(&self.command, old, self.bytes_max())?;
-        filter_check.check(old, &filtered).map_err(|what| AttemptError::NoFilter(format!("the command {what}")))?;
-        if filtered.output.is_empty() {
+    /// Runs the command on the old content, and returns the new content.
+    fn filter(&self, old: &[u8]) -> Result<Vec<u8>, AttemptError> {
+        let Filtered { output, has_read } = filter::run(&self.command, old, self.bytes_max())?;
+        if !has_read && output.is_empty() {
+            return Err(AttemptError::NoFilter("the command has neither read nor printed anything"));
+        }
+        // `echo new` prints a content, but `ruff format FILE` only a message. Only the user can tell them apart.
+        if !has_read && !self.ignores_input {
+            return Err(AttemptError::NoFilter(
+                "the command has not read its input; if its output is meant to be the content, add --ignore-input",
+            ));
+        }
+        if output.is_empty() {
             let file = shell_word(&self.path);
             let result = if old.is_empty() { NO_INPUT_RESULT } else { "becomes empty" };
             warn(&format!("the command has printed nothing, so {file} {result}"));
         }
-        Ok(filtered)
+        Ok(output)
     }
 
     /// Makes the last step with all signals blocked, and unblocks them only if the file is certainly unchanged.

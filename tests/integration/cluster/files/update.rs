@@ -16,34 +16,15 @@ fn an_update_that_fails_changes_nothing() {
     script(&Cluster::start(1, [1]), include_str!("update/failures.sh"));
 }
 
+/// Holds [A11].
 #[test]
-fn commands_that_are_evidently_no_filters_are_refused() {
+fn a_command_that_has_not_read_its_input_is_refused() {
     script(&Cluster::start(1, [1]), include_str!("update/refusals.sh"));
 }
 
 #[test]
-fn a_script_is_warned_of_unread_input_and_of_an_empty_result() {
+fn an_empty_result_gets_a_warning() {
     script(&Cluster::start(1, [1]), include_str!("update/warnings.sh"));
-}
-
-fn at_a_prompt(text: &str) {
-    script(&Cluster::start(1, [1]), &[include_str!("update/prompt.sh"), text].concat());
-}
-
-/// Holds [A11].
-#[test]
-fn only_a_typed_update_asks_about_unread_input() {
-    at_a_prompt(include_str!("update/question.sh"));
-}
-
-#[test]
-fn sudo_and_su_do_not_change_who_is_asked() {
-    at_a_prompt(include_str!("update/other-user.sh"));
-}
-
-#[test]
-fn the_wait_for_an_answer_does_not_count_towards_the_timeout() {
-    at_a_prompt(include_str!("update/thinking.sh"));
 }
 
 /// Holds [A11].

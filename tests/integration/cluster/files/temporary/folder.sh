@@ -30,7 +30,7 @@ for mount in mnt1 behind; do
     grep "folder  .* /$mount/tmp/returned$" listed
     is 35 grep -c '' listed
 
-    keelfs update "$mount/$mount/tmp/updated" --create --ttl 0 -- echo precious
+    keelfs update "$mount/$mount/tmp/updated" --create --ttl 0 --ignore-input -- echo precious
     echo precious | keelfs write "/$mount/tmp/written" --ttl 0
     echo temporary | keelfs write "/$mount/tmp/unnamed"
     has_no_expiry "mnt1/$mount/tmp/updated"

@@ -20,8 +20,8 @@ for mount in mnt1 behind; do
         touch -d 2001-01-01 dated
         chmod 600 moded
         mv moving moved
-        keelfs update swapped -- echo x
-        keelfs update replaced --rename -- echo x
+        keelfs update swapped --ignore-input -- echo x
+        keelfs update replaced --rename --ignore-input -- echo x
         cat read
         ls listed
         flock locked true

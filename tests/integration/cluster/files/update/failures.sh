@@ -25,7 +25,7 @@ for file in mnt1/d/file mnt1/d/new; do
 done
 fails 1 'must be a filter' mnt1/d/file --ttl 1h -- true
 fails 1 'must be a filter' mnt1/d/file --rename -- true
-fails 1 'only a message' mnt1/d/file -- md5sum mnt1/d/file
+fails 1 'has not read its input' mnt1/d/file -- md5sum mnt1/d/file
 fails 4 'add --create' mnt1/d/new -- cat
 fails 4 'its directory does not exist' mnt1/d/missing/new --create -- cat
 fails 1 'not a regular file' mnt1/d -- cat
@@ -62,9 +62,9 @@ exec 8<&-
 
 set_attribute quota 10K mnt1/d
 for size in 20000 200000 2000000; do
-    fails 1 'quota exceeded' mnt1/d/file -- head -c "$size" /dev/zero
-    fails 1 'quota exceeded' mnt1/d/file --rename -- head -c "$size" /dev/zero
-    fails 1 'quota exceeded' mnt1/d/new --create -- head -c "$size" /dev/zero
+    fails 1 'quota exceeded' mnt1/d/file --ignore-input -- head -c "$size" /dev/zero
+    fails 1 'quota exceeded' mnt1/d/file --rename --ignore-input -- head -c "$size" /dev/zero
+    fails 1 'quota exceeded' mnt1/d/new --create --ignore-input -- head -c "$size" /dev/zero
 done
 set_attribute quota 0 mnt1/d
 
@@ -82,16 +82,16 @@ for signal in TERM KILL; do
 done
 
 # A rival that always wins.
-exits_with 3 keelfs update mnt1/d/file --timeout 0 -- sh -c 'echo mine; echo theirs >>mnt1/d/file'
+exits_with 3 keelfs update mnt1/d/file --timeout 0 --ignore-input -- sh -c 'echo mine; echo theirs >>mnt1/d/file'
 is 'old theirs' on_one_line cat mnt1/d/file
 
 # A command that only reads the file by its name is repeated after a conflict.
 mkfifo pause
 { echo rival >mnt1/d/file; rm pause; touch pause; } 8>pause &
-says 'has not read its input' keelfs update mnt1/d/file -- sh -c 'cat "$0" pause | cat' mnt1/d/file
+keelfs update mnt1/d/file --ignore-input -- sh -c 'cat "$0" pause | cat' mnt1/d/file
 is rival cat mnt1/d/file
 
 # Other programs have used up the memory for parts. Each id counts as 64 KiB.
 crowd='import os; [os.setxattr("mnt1/d/file", "keelfs.stage", b"%d 0\n" % id) for id in range(4000)]; print("x" * 60_000_000)'
-exits_with 1 keelfs update mnt1/d/file --timeout 0 -- python3 -c "$crowd" 2>said
+exits_with 1 keelfs update mnt1/d/file --timeout 0 --ignore-input -- python3 -c "$crowd" 2>said
 has_said "the mount's memory"

@@ -1,31 +1,28 @@
-# The table of src/machine/files/refusals.rs. Each row has the file's name, its content, the command, a part of the refusal, and the
-# content afterwards. A command without a refusal succeeds.
+# Each row has the content of the file f, the flag and the command, a part of the refusal, and the content afterwards. A command without
+# a refusal succeeds.
 # needs: mounts
 
 table() {
     cat <<'END'
-f       ! old\n                ! true                                                  ! neither read nor printed ! old\n
-f       ! old\n                ! sed -i s/old/older/ f                                 ! neither read nor printed ! older\n
-f       !                      ! sh -c 'echo once >>f'                                 ! seems to write           ! once\n
-f       ! once\n               ! sh -c 'grep -q edited f || echo edited >f; echo done' ! seems to write           ! edited\n
-f       ! old\n                ! md5sum f                                              ! only a message           ! old\n
-my list ! item\n               ! md5sum 'my list'                                      ! only a message           ! item\n
-main.c  ! // main.c\n1\n2\n3\n ! wc main.c                                             ! only a message           ! // main.c\n1\n2\n3\n
-main.c  ! // main.c\n1\n2\n3\n ! ls -Q main.c                                          ! only a message           ! // main.c\n1\n2\n3\n
-f       ! old\n                ! sed d /dev/stdin                                      !                          !
-f       !                      ! true                                                  !                          !
-my list ! item\n               ! echo 'my list'                                        !                          ! my list\n
-my list ! my list\n            ! sed 's/^/# /' 'my list'                               !                          ! # my list\n
-a.json  ! [\n"a.json",\n1\n]\n ! paste -s -d ' ' a.json                                !                          ! [ "a.json", 1 ]\n
+old\n !                ! echo 1 file left unchanged ! add --ignore-input       ! old\n
+      !                ! echo 1 file left unchanged ! add --ignore-input       !
+old\n !                ! sed s/old/new/ f           ! add --ignore-input       ! old\n
+old\n !                ! true                       ! neither read nor printed ! old\n
+old\n ! --ignore-input ! true                       ! neither read nor printed ! old\n
+old\n ! --ignore-input ! sed -i s/old/older/ f      ! neither read nor printed ! older\n
+old\n ! --ignore-input ! echo new                   !                          ! new\n
+old\n ! --ignore-input ! sed s/old/new/ f           !                          ! new\n
+old\n !                ! sed d /dev/stdin           !                          !
+      !                ! wc -l                      !                          ! 0\n
+      !                ! cat                        !                          !
 END
 }
 
 table | sed 's/ *! */!/g' >rows
-# --ignore-input ends only the question and the warning.
-for flag in '' --rename --ignore-input; do
-    while IFS='!' read -r name before command refusal after; do
-        printf %b "$before" >"mnt1/$name"
-        update="cd mnt1 && keelfs update '$name' $flag -- $command"
+for way in '' --rename; do
+    while IFS='!' read -r before flag command refusal after; do
+        printf %b "$before" >mnt1/f
+        update="cd mnt1 && keelfs update f $way $flag -- $command"
         if [ -n "$refusal" ]; then
             exits_with 1 sh -c "$update" 2>said
             has_said "$refusal"
@@ -33,6 +30,12 @@ for flag in '' --rename --ignore-input; do
         else
             sh -c "$update"
         fi
-        printf %b "$after" | cmp - "mnt1/$name"
+        printf %b "$after" | cmp - mnt1/f
     done <rows
 done
+
+# The rule is the same for a missing file.
+refused 'add --ignore-input' keelfs update mnt1/new --create -- echo new
+test ! -e mnt1/new
+is '' keelfs update mnt1/new --create --ignore-input -- echo new
+is new cat mnt1/new
