@@ -8,7 +8,6 @@
 
 use crate::cli::args::GivenPath;
 use crate::cli::args::values::Ttl;
-use crate::cli::resolve;
 use crate::client::TreePath;
 use crate::machine::console::shell_word;
 use crate::machine::error::{Exit, ExitError, ExitResult};
@@ -49,7 +48,7 @@ impl Change {
 /// Fails if the argument `given` leads through a mount that would refuse this change. `path` is the path in the tree
 /// of the same file.
 pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: Change) -> ExitResult {
-    let Some(typed) = resolve::through_mount(remote, given, path).await? else { return Ok(()) };
+    let GivenPath::Local(typed) = given else { return Ok(()) };
 
     // Check the named path, and then each directory that a recursive change reaches. A large tree takes long, so each
     // of these steps has the whole time limit. With `./` in front, even a bare name has a parent to check.

@@ -5,10 +5,8 @@
 //! on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app`
 //! means `/app/note` in that mount's cluster. Throughout this file, `typed` is a local path as the user has typed it.
 //!
-//! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, if
-//! the mount's directory is no longer at that path in the tree, or if a path could mean two files. The last case
-//! arises in `txn` and `lock --publish`, where a path in the tree may lack its first slash. There a relative path has
-//! two possible meanings ([`GivenPath::Either`]), and [`disambiguate`] chooses one.
+//! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, or
+//! if the mount's directory is no longer at that path in the tree.
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
@@ -16,13 +14,12 @@ use crate::client::TreePath;
 use crate::fs::{FileKind, Ino, SNAPSHOTS_NAME};
 use crate::machine::console::{for_stderr, shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::mounted_path::{Mount, MountedPath, local_target, our_mounts};
+use crate::machine::mounted_path::{MountedPath, local_target, our_mounts};
 use crate::machine::remote::Remote;
 use crate::text::plain;
 use rustix::fs::Statx;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -63,10 +60,7 @@ pub async fn all(
     let mut paths = Vec::new();
     for path_and_mount in with_mounts {
         paths.push(match path_and_mount {
-            (GivenPath::Tree(path), _) | (GivenPath::Either(path, _), None) => path.clone(),
-            (GivenPath::Either(path, typed), Some(found)) => {
-                Box::pin(disambiguate(&remote, path, typed, &found)).await?
-            }
+            (GivenPath::Tree(path), _) => path.clone(),
             (GivenPath::Local(typed), Some(found)) => Box::pin(in_tree(&remote, typed, &found)).await?,
             (GivenPath::Local(typed), None) => return Err(not_mounted(typed)),
         });
@@ -74,17 +68,13 @@ pub async fn all(
     Ok((remote, paths))
 }
 
-/// Looks up the argument as a local path, and finds its mount. `None`: the argument can only be a path in the tree.
+/// Finds the mount of a local path. `None`: the argument is a path in the tree.
 fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
-    let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
-    let is_local = matches!(path, GivenPath::Local(_));
-    // A path with two possible meanings may fail as a local path, and is then taken as a path in the tree. But a user
-    // who types `./note` in a mount may well mean the local file, and must see why that has failed.
-    let must_report_failure = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
+    let GivenPath::Local(typed) = path else { return Ok(None) };
     match MountedPath::find(typed, limit) {
-        Ok(None) if is_local => Err(not_mounted(typed)),
+        Ok(None) => Err(not_mounted(typed)),
         // Without its origin, it is unknown which cluster and directory the mount shows.
-        Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
+        Ok(Some(found)) if found.mount.origin.is_none() => Err(unknown_origin(typed)),
         Ok(found) => Ok(found),
         Err(why) => match why.kind() {
             ErrorKind::TimedOut | ErrorKind::NotConnected => Err(error(
@@ -92,7 +82,6 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
                 typed,
                 &format!("{}; see `keelfs status`, or {USE_TREE_PATH}", plain(&why)),
             )),
-            _ if !must_report_failure() => Ok(None),
             ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
             _ => Err(error(Exit::Failed, typed, &plain(&why))),
         },
@@ -152,12 +141,7 @@ fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
 ///
 /// Subcommands that follow a link at the end of a path call this. `path` is what `given` was resolved to.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
-    let typed = match given {
-        GivenPath::Local(typed) => typed,
-        // `path` differs from `from_root` only if the argument was taken as a local path.
-        GivenPath::Either(from_root, typed) if from_root != path => typed,
-        _ => return Ok(()),
-    };
+    let GivenPath::Local(typed) = given else { return Ok(()) };
     // The check compares the link's mount with the link's target in the tree. If either is unknown, the check passes.
     let Some(MountedPath { mount, .. }) = MountedPath::if_known(typed) else { return Ok(()) };
     let Ok(target) = remote.tree().await?.real_path(path).await else { return Ok(()) };
@@ -187,22 +171,6 @@ pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> Ex
     Ok(real)
 }
 
-/// The local path that the user has typed, if it leads to `path` through a mount.
-pub async fn through_mount<'a>(remote: &Remote, given: &'a GivenPath, path: &TreePath) -> ExitResult<Option<&'a Path>> {
-    match given {
-        GivenPath::Tree(_) => Ok(None),
-        GivenPath::Local(typed) => Ok(Some(typed)),
-        GivenPath::Either(_, typed) => {
-            let Some(found) = mounted(given, remote.timeout)? else { return Ok(None) };
-            match Box::pin(in_tree(remote, typed, &found)).await {
-                Err(error) if error.exit == Exit::Unavailable => Err(error),
-                Ok(reached) if reached == *path => Ok(Some(typed)),
-                _ => Ok(None),
-            }
-        }
-    }
-}
-
 /// For a move or a restore: fails if the user has named the source by a local path, and the target by an absolute path
 /// that is a directory of this machine, but not of the tree.
 ///
@@ -216,11 +184,7 @@ pub async fn check_target(
     given_to: &GivenPath,
     way_out: &str,
 ) -> ExitResult {
-    let GivenPath::Tree(to) = given_to else { return Ok(()) };
-    let is_source_local = through_mount(remote, given_from, from).await?.is_some();
-    if !is_source_local {
-        return Ok(());
-    }
+    let (GivenPath::Local(_), GivenPath::Tree(to)) = (given_from, given_to) else { return Ok(()) };
     let is_directory_in_tree = paths::leads_to_directory(&remote.tree().await?, to).await == Some(true);
     if is_directory_in_tree {
         return Ok(());
@@ -240,67 +204,6 @@ pub async fn check_target(
         shell_word(inside.as_ref())
     );
     Err(error(Exit::NotFound, to.as_ref(), &why))
-}
-
-/// Chooses between the two meanings of a [`GivenPath::Either`] that leads into a mount, to `found`.
-///
-/// In `keelfs txn`, `note` normally means `/note`, which is `from_root`. But in `/srv/shared/app`, the user may mean
-/// `/app/note`, which is `as_local` below.
-///
-/// If one meaning is clearly right, it is returned. Otherwise this fails if the local file exists or the path begins
-/// with `./`, because the user may well mean the local file. In the remaining cases it warns, and uses `from_root`.
-async fn disambiguate(
-    remote: &Remote,
-    from_root: &TreePath,
-    typed: &Path,
-    found: &MountedPath,
-) -> ExitResult<TreePath> {
-    let as_local = match in_tree(remote, typed, found).await {
-        Ok(as_local) if as_local == *from_root => return Ok(as_local),
-        Err(error) if error.exit == Exit::Unavailable => return Err(error),
-        as_local => as_local,
-    };
-
-    // For `mnt/note`, the top directory is `/mnt`. The component at index 0 is the root.
-    let first_name = from_root.as_ref().iter().nth(1).unwrap_or_default();
-    let top_directory = TreePath::root().join(first_name.as_bytes());
-    let tree = &remote.tree().await?;
-    let ino_in_tree = paths::inode(tree, from_root).await?;
-    let local_ino = typed.symlink_metadata().ok().map(|local| Ino(local.ino()));
-    let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
-    // The working directory decides whether one meaning is clearly right.
-    match MountedPath::if_known(".".as_ref()) {
-        // If the user works in the root of the tree, `from_root` is right.
-        Some(working) => {
-            // For a mount without an origin, `is_root` can only guess. If the two meanings are different files, that
-            // guess is not trusted.
-            let distrusts_guess = working.mount.origin.is_none() && are_different_files;
-            if !distrusts_guess && is_root(remote, &working).await {
-                return Ok(from_root.clone());
-            }
-        }
-        // The user works outside of all mounts, and has typed `mnt/note`. If the tree has no `/mnt`, then `/mnt/note`
-        // could only fail. That does not hold for a path of one name, such as `mnt`: the subcommand may create `/mnt`.
-        None if top_directory != *from_root && paths::inode(tree, &top_directory).await?.is_none() => return as_local,
-        None => {}
-    }
-
-    let advice = as_local.map_or(USE_TREE_PATH.into(), |path| format!("use {}", shell_word(path.to_string().as_ref())));
-    if found.exists || typed.starts_with(".") {
-        let why = format!("it may mean {from_root}, or the file in the working directory; for the latter, {advice}");
-        return Err(error(Exit::Usage, typed, &why));
-    }
-    warn(&format!("{} means {from_root}; for a file in the working directory, {advice}", shown(typed)));
-    Ok(from_root.clone())
-}
-
-/// Whether the working directory, which is `here`, is the root of this client's tree.
-async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
-    match here.mount.origin {
-        Some(_) => in_tree(remote, ".".as_ref(), here).await.is_ok_and(|path| path.is_root()),
-        // The mount does not tell what it shows, so assume that its root is the root of the tree.
-        None => here.directory_ino == Ino::ROOT.0,
-    }
 }
 
 /// The error for a local path that is in no mount. The path may still be a symbolic link whose target is in a mount,

@@ -54,8 +54,6 @@ pub struct MountedPath {
     pub directory_ino: u64,
     /// The names below `directory`.
     rest: PathBuf,
-    /// Whether the whole path exists.
-    pub exists: bool,
 }
 
 impl Mount {
@@ -123,7 +121,6 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     // With `./` in front, a relative path has the working directory among its ancestors.
     let local = Path::new(".").join(local);
     let itself = handle(&local, OFlags::NOFOLLOW).ok();
-    let exists = itself.is_some();
     let (mut directory, mut rest) = last_directory(&local)?;
 
     // The kernel follows a link that has a slash after it. So `link/` is no link to the kernel, although `link` is one.
@@ -145,7 +142,7 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     // and so the path no longer begins with the mount point.
     let nameless = |_| io::Error::other("it is a bind mount of a file that was removed or replaced; mount it again");
     let relative = absolute.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
-    Ok(Some(MountedPath { mount, directory: relative, directory_ino, rest, exists }))
+    Ok(Some(MountedPath { mount, directory: relative, directory_ino, rest }))
 }
 
 /// The last directory that exists before the last name of a path, and the names after that directory.

@@ -1,7 +1,4 @@
 //! The arguments of `lock`, `watch` and `txn`.
-//!
-//! In the options of `txn` and in `lock --publish`, a path in the tree may lack its first slash: `app/config` can mean
-//! `/app/config`. [`GivenPath::with_optional_slash`] parses such a path.
 
 use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
@@ -144,14 +141,14 @@ const TXN_OPTIONS: [TxnOption; 6] = [
         help: "Rename, and replace what is at TO",
         parse: |text| {
             let (from, to) = path_and_value(text)?;
-            Ok(TxnItem::Rename(from, GivenPath::with_optional_slash(to.as_bytes())?))
+            Ok(TxnItem::Rename(from, GivenPath::new(to.as_bytes())?))
         },
     },
     TxnOption {
         name: "rm",
         value_name: "PATH",
         help: "Remove a file or an empty directory",
-        parse: |text| GivenPath::with_optional_slash(text.as_bytes()).map(TxnItem::Remove),
+        parse: |text| GivenPath::new(text.as_bytes()).map(TxnItem::Remove),
     },
     TxnOption {
         name: "read",
@@ -204,7 +201,7 @@ fn path_and_value(text: &OsStr) -> Result<(GivenPath, OsString), String> {
     loop {
         match rest {
             [] => return Err("expected a path of the tree, then =, then a value".into()),
-            [b'=', value @ ..] => return Ok((GivenPath::with_optional_slash(&path)?, OsStr::from_bytes(value).into())),
+            [b'=', value @ ..] => return Ok((GivenPath::new(&path)?, OsStr::from_bytes(value).into())),
             [b'\\', b'=', more @ ..] => {
                 path.push(b'=');
                 rest = more;

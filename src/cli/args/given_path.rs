@@ -13,9 +13,6 @@ pub enum GivenPath {
     Tree(TreePath),
     /// A relative path, which must lead into a mount.
     Local(PathBuf),
-    /// A relative path in an argument whose first slash is optional. `dir/name` may mean `/dir/name` in the tree, which
-    /// is the first field, or the local path as it was typed, which is the second.
-    Either(TreePath, PathBuf),
 }
 
 impl GivenPath {
@@ -31,17 +28,6 @@ impl GivenPath {
         } else {
             Ok(GivenPath::Local(OsStr::from_bytes(text).into()))
         }
-    }
-
-    /// Parses a path of `txn` or `lock --publish`, where a path in the tree may lack its first slash.
-    pub fn with_optional_slash(text: &[u8]) -> Result<GivenPath, String> {
-        let given = GivenPath::new(text)?;
-        let with_slash = TreePath::new(&[b"/", text].concat());
-        Ok(match (given, with_slash) {
-            (GivenPath::Local(typed), Ok(from_root)) => GivenPath::Either(from_root, typed),
-            // The path is absolute, or contains `..`, which only a local path may. Either way it has one meaning.
-            (given, _) => given,
-        })
     }
 }
 

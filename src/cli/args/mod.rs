@@ -308,8 +308,8 @@ pub enum Subcommand {
     Watch(WatchArgs),
     /// Check versions and locks, then change several files in one step; or read several files as of one moment
     #[command(
-        after_help = "The changes are made in the given order: all of them, or none. If a check fails, the exit code is 3. Paths \
-        begin at the root of the tree; write \\= for a = in a path before the =.\n\n\
+        after_help = "The changes are made in the given order: all of them, or none. If a check fails, the exit code is 3. \
+        Write \\= for a = in a path before the =.\n\n\
         Examples:\n  keelfs txn --if /tls.pem=912 --write /tls.pem=new.pem --write /tls.key=new.key\n  \
         keelfs txn --read /tls.pem=/etc/ssl/tls.pem --read /tls.key=/etc/ssl/tls.key"
     )]

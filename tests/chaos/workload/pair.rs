@@ -32,12 +32,12 @@ pub fn run(worker: &mut Worker) {
         let mut txn = worker.keelfs("txn");
         if worker.rng.percent(50) {
             fs::write(&value, worker.unique().to_string()).expect("a local file");
-            txn.args(["a", "b"].map(|name| format!("--write=pair/{name}={}", value.display())));
+            txn.args(["a", "b"].map(|name| format!("--write=/pair/{name}={}", value.display())));
             worker.call(Call::Do { what: "commit".into() }, || {
                 Ok(Answer::Names(vec![printed(&mut txn)?["index"].to_string()]))
             });
         } else {
-            txn.args([("a", &a), ("b", &b)].map(|(name, to)| format!("--read=pair/{name}={}", to.display())));
+            txn.args([("a", &a), ("b", &b)].map(|(name, to)| format!("--read=/pair/{name}={}", to.display())));
             worker.call(Call::Do { what: "read".into() }, || {
                 let versions = printed(&mut txn)?;
                 if fs::read(&a)? != fs::read(&b)? {

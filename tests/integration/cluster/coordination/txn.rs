@@ -30,7 +30,7 @@ impl Team {
         fs::write(cluster.outside("large"), large()).expect("a file");
         fs::write(cluster.outside("small"), "small").expect("a file");
         fs::set_permissions(cluster.outside("small"), PermissionsExt::from_mode(0o600)).expect("a mode");
-        let first = format!(r"txn {certificate} --if a=0 --write a=large --write b\=c=small");
+        let first = format!(r"txn {certificate} --if /a=0 --write /a=large --write /b\=c=small");
         let printed = finished(&cluster, &first).expect_success().stdout;
         Some(Team { cluster, certificate, printed })
     }
@@ -69,15 +69,15 @@ fn a_transaction_of_the_command_line_writes_all_files_and_prints_their_versions(
 fn a_refused_transaction_says_why_and_changes_nothing() {
     let Some(team) = Team::start() else { return };
     let version = xattr::version(&team.at("a")).expect("a version");
-    expect_exit(&team.txn("--if a=1 --rm a"), 3, &format!("/a has version {version}, not 1"));
-    expect_exit(&team.txn("--if-token a=1 --rm a"), 3, "/a has no exclusive lock with token 1");
-    expect_exit(&team.txn("--write a=small --rm missing"), 4, "cannot remove /missing");
-    expect_exit(&team.txn("--write c=large --write d=large"), 1, "cannot write /d: a quota");
-    expect_exit(&team.txn("--mv a=d --write d/e=small"), 2, "/d/e is changed after /d is renamed");
+    expect_exit(&team.txn("--if /a=1 --rm /a"), 3, &format!("/a has version {version}, not 1"));
+    expect_exit(&team.txn("--if-token /a=1 --rm /a"), 3, "/a has no exclusive lock with token 1");
+    expect_exit(&team.txn("--write /a=small --rm /missing"), 4, "cannot remove /missing");
+    expect_exit(&team.txn("--write /c=large --write /d=large"), 1, "cannot write /d: a quota");
+    expect_exit(&team.txn("--mv /a=/d --write /d/e=small"), 2, "/d/e is changed after /d is renamed");
     expect_exit(&team.txn("--rm ../outside"), 2, "no mount");
     expect_exit(&team.txn("--rm /../outside"), 2, "'..'");
-    expect_exit(&team.txn("--read a=x --read a=x"), 2, "a local file of its own");
-    expect_exit(&team.read_only_txn("--rm a"), 1, "may only read");
+    expect_exit(&team.txn("--read /a=x --read /a=x"), 2, "a local file of its own");
+    expect_exit(&team.read_only_txn("--rm /a"), 1, "may only read");
 
     assert_eq!(fs::read_dir(team.at("")).expect("a listing").count(), 2);
     assert_eq!(text(&team.at("a")), large());
@@ -91,8 +91,8 @@ fn the_steps_of_a_transaction_keep_their_order_and_reach_hard_links_and_backups(
     fs::hard_link(team.at("b=c"), team.at("link")).expect("a link");
     finished(cluster, "backup --to full.tar").expect_success();
 
-    team.txn(r"--mv a=old --write a=small --rm old --write b\=c=large").expect_success();
-    team.read_only_txn("--read a=one --read link=two").expect_success();
+    team.txn(r"--mv /a=/old --write /a=small --rm /old --write /b\=c=large").expect_success();
+    team.read_only_txn("--read /a=one --read /link=two").expect_success();
     assert_eq!(text(&cluster.outside("one")), "small");
     assert_eq!(text(&cluster.outside("two")), large());
 

@@ -269,9 +269,9 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     refused(half.write_all(b"more"));
     fs::rename(directory.join("file-1"), directory.join("renamed")).expect("a rename");
     let dir = format!("--dir={}", cluster.directory().display());
-    let write = cluster.keelfs(&["txn", &dir, "--rm=files/file-2", "--write=files/new=/etc/passwd"]);
+    let write = cluster.keelfs(&["txn", &dir, "--rm=/files/file-2", "--write=/files/new=/etc/passwd"]);
     assert!(write.stderr.contains("no space left"), "{}", write.stderr);
-    cluster.keelfs(&["txn", &dir, "--mv=files/file-2=files/two", "--mv=files/two=files/file-2"]).expect_success();
+    cluster.keelfs(&["txn", &dir, "--mv=/files/file-2=/files/two", "--mv=/files/two=/files/file-2"]).expect_success();
     cluster.keelfs(&["lock", &dir, "/files/file-2", "--", "true"]).expect_success();
     // Last, because the truncation frees some space.
     refused(fs::write(directory.join("file-0"), content(3)));

@@ -4,10 +4,6 @@ mkdir mnt1/app
 touch mnt1/config mnt1/app/config
 ln -s app mnt1/link
 
-# In a subdirectory of a mount, a relative path may mean either file.
-refused 'may mean' env -C mnt1/app keelfs txn --rm ./config
-refused 'may mean' env -C mnt1/app keelfs lock /l --publish config=x -- true
-
 # A slash after a name demands a directory. A final dot is refused as by rm.
 refused 'not a directory' keelfs rm /config/
 refused 'not a directory' keelfs rm --recursive /link/
@@ -34,6 +30,12 @@ keelfs mv /odd /moved
 rm mnt1/moved
 is 'app config link' on_one_line ls mnt1
 
-# At the top of a mount and outside of mounts, a relative path has one meaning.
-env -C mnt1 keelfs txn --rm app/config
-keelfs txn --rm config
+# A relative path is the shell's in all commands. Outside of mounts, it means no file.
+refused 'no mount' keelfs txn --rm config
+refused 'no mount' keelfs lock /l --publish config=x -- true
+echo theirs | tee mnt1/{config,leader,new,moved}
+echo mine | env -C mnt1/app keelfs txn --if new=0 --write new=- --mv new=moved --rm config
+is mine cat mnt1/app/moved
+is me env -C mnt1/app keelfs lock lock --publish leader=me -- cat leader
+is 'lock moved' on_one_line ls mnt1/app
+is 'theirs theirs theirs theirs' on_one_line cat mnt1/{config,leader,new,moved}

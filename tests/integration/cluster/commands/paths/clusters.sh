@@ -78,7 +78,7 @@ ln -s "$PWD/local-file" mnt1/to-local
 refused 'same file' keelfs cp -r :/to-local local-file
 ln -s /only/on/other/machines mnt1/next
 keelfs mv mnt1/next mnt1/to-directory
-says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
+says /site/new env -C mnt1/site keelfs txn --write new=/dev/null
 
 exec 8>mnt1/lock
 flock 8

@@ -24,9 +24,9 @@ follow() {
     local advised words
     read -r -a words <<<"$3"
     keelfs "${words[@]//@/$1$2}" >"$top/said" 2>&1 </dev/null && return
-    # Only txn may refuse a relative path.
-    [[ $1 == "$top"/* || $3 == txn* ]]
-    advised=$(sed -nE 's/.*(did you mean|latter, use) ([^?]*).*/\2/p' "$top/said")
+    # No command may refuse a relative path.
+    [[ $1 == "$top"/* ]]
+    advised=$(sed -nE 's/.*did you mean ([^?]*).*/\1/p' "$top/said")
     keelfs "${words[@]//@/${advised:?}}" >"$top/said" 2>&1 </dev/null
 }
 
