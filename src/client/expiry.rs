@@ -65,13 +65,6 @@ impl Client {
         result.ok_or_else(|| Error::new(ErrorKind::WrongKind, why))
     }
 
-    /// Whether a file has an expiry that does not come from a folder for temporary files. Replacing the file's content
-    /// would remove such an expiry. `false` also if the cluster cannot be asked.
-    pub(crate) async fn has_own_expiry(&self, path: &TreePath) -> bool {
-        let expiring = self.on_file(path, |file| self.expiring(path.clone(), file)).await;
-        matches!(expiring, Ok(Some(file)) if !file.is_inside)
-    }
-
     /// The value of a directory's attribute `default-ttl`, if it has one.
     pub(crate) async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
         let value = self.on_file(path, |file| self.xattr(file.ino, Bytes::from("user.keelfs.default-ttl"))).await;

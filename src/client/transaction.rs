@@ -67,8 +67,8 @@ impl Transaction {
         self.check(path.as_ref(), Condition::Token(token))
     }
 
-    /// Create a file or replace its contents. An existing file keeps its owner, permissions, attributes and other
-    /// names, but no longer expires.
+    /// Create a file or replace its contents. An existing file keeps its owner, permissions, attributes, expiry
+    /// and other names.
     pub fn write(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>) -> Transaction {
         self.write_with_mode(path, contents, MODE)
     }

@@ -36,11 +36,13 @@ const PRIVILEGES: u32 = 0o6000;
 /// The condition that the file does not exist.
 const EXPECT_MISSING: Expected = Expected::Version(LogIndex(0));
 
-/// The conditions and settings of a write. By default it has no condition, and the file does not expire afterwards.
+/// The conditions and settings of a write. By default it has no condition, and the file keeps its expiry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteOptions {
     version: Option<u64>,
     ttl: Option<Duration>,
+    /// Without a `ttl`, an existing file loses its expiry.
+    resets_expiry: bool,
     mode: Option<u32>,
 }
 
@@ -58,6 +60,12 @@ impl WriteOptions {
     /// Let the file expire after this time. With zero, it does not expire, whatever the `default-ttl` of its directory.
     pub fn ttl(self, ttl: Duration) -> WriteOptions {
         WriteOptions { ttl: Some(ttl), ..self }
+    }
+
+    /// Without a `ttl`, give an existing file no expiry but that of its folder for temporary files. Unlike a `ttl` of
+    /// zero, this lets a new file inherit the `default-ttl` of its directory.
+    pub(crate) fn reset_expiry(self) -> WriteOptions {
+        WriteOptions { resets_expiry: true, ..self }
     }
 
     /// The permissions, if the file is created. No umask applies. Default: `0o644`.
@@ -108,7 +116,7 @@ enum SharedData {
 impl Client {
     /// Create a file or replace its contents, in one step: nobody sees a part of them. Returns the new version.
     ///
-    /// An existing file keeps its owner, permissions, attributes, locks and other names, but no longer expires.
+    /// An existing file keeps its owner, permissions, attributes, expiry, locks and other names.
     ///
     /// ```
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
@@ -227,7 +235,8 @@ impl Client {
     /// Write a file with one command if its content is small, and otherwise through a hidden file. Both ways give the
     /// same errors.
     async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
-        let expiry = expiry(options.ttl)?;
+        let keeps_expiry = options.ttl.is_none() && !options.resets_expiry;
+        let expiry = if keeps_expiry { ExpiryChange::Keep } else { expiry(options.ttl)? };
         let mode = options.mode.unwrap_or(MODE);
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
         let to = WriteTarget { location: self.locate(path).await?, expected, expiry, mode };
@@ -509,16 +518,19 @@ async fn rename(
     client.execute(rename, Bytes::new()).await
 }
 
-/// The expiry that `Put` would give to the target, which is the file `seen` if it exists. A new target for which the
-/// caller has set no expiry (`Clear`) gets the default expiry of its directory.
+/// The expiry that `Put` would give to the target, which is the file `seen` if it exists. The result is never `Keep`,
+/// which would leave the target with the expiry of the hidden file.
 async fn final_expiry(client: &Client, to: &WriteTarget, seen: Option<&Attributes>) -> Result<ExpiryChange, Failure> {
-    let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
-    if !inherits {
-        return Ok(to.expiry);
-    }
-    match client.xattr(to.location.parent, Bytes::from_static(b"user.keelfs.default-ttl")).await? {
-        Some(ttl) => Ok(syntax::parse_ttl(&ttl)?),
-        None => Ok(to.expiry),
+    let (ino, attribute) = match (to.expiry, seen) {
+        (ExpiryChange::Keep, Some(file)) => (file.ino, "user.keelfs.ttl"),
+        (ExpiryChange::Keep | ExpiryChange::Clear, None) => (to.location.parent, "user.keelfs.default-ttl"),
+        (expiry, _) => return Ok(expiry),
+    };
+    match client.xattr(ino, attribute.into()).await? {
+        // The attribute `ttl` of a file that is due reads as 0, but setting 0 would make the file permanent.
+        Some(ttl) if ttl == "0" => Ok(ExpiryChange::After { ns: 1 }),
+        Some(ttl) => Ok(syntax::parse_ttl(ttl.strip_suffix(b" own").unwrap_or(&ttl))?),
+        None => Ok(ExpiryChange::Clear),
     }
 }
 

@@ -46,10 +46,10 @@ pub async fn write(
     expiry_ns: Option<u64>,
     content: Bytes,
 ) -> Response {
-    let mut options = WriteOptions::new();
+    let mut options = WriteOptions::new().reset_expiry();
     // In the protocol, an expiry of 0 is the same as an absent one: an existing file loses its expiry, but a new file
-    // still gets the `default-ttl` of its directory. The library does just that if no `ttl` is set. A `ttl` of zero
-    // would override the directory's default too, so 0 is not passed on.
+    // still gets the `default-ttl` of its directory. A `ttl` of zero would override that default too, so 0 is not
+    // passed on.
     if let Some(ns @ 1..) = expiry_ns {
         options = options.ttl(Duration::from_nanos(ns));
     }

@@ -99,7 +99,7 @@ pub struct ContentArgs {
     /// File with the content; `-` is standard input
     #[arg(default_value = "-")]
     pub file: PathBuf,
-    /// Remove the file after this time: 30 (seconds), 5m, 1h30m, 7d, 2w
+    /// Remove the file after this time: 30 (seconds), 5m, 7d; 0: remove its expiry [default: keep its expiry]
     #[arg(long, value_name = "DURATION")]
     pub ttl: Option<Ttl>,
     #[command(flatten)]

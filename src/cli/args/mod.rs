@@ -226,17 +226,15 @@ pub enum Subcommand {
     #[command(visible_alias = "cat", after_help = "Example:\n  keelfs read /greeting")]
     Read(ReadArgs),
     /// Replace or create a whole file; prints its new version
-    #[command(
-        after_help = "This cancels the file's expiry unless --ttl gives a new one. The content is replaced in one step, \
-        and the file keeps its owner, permissions, attributes and other names. Until all nodes run 0.3.0, a write above \
+    #[command(after_help = "The content is replaced in one step, \
+        and the file keeps its owner, permissions, attributes, expiry and other names. Until all nodes run 0.3.0, a write above \
         1 MiB leaves the old content under its other names.\n\n\
-        Examples:\n  echo hello | keelfs write /greeting\n  keelfs write /token secret.txt --ttl 30s"
-    )]
+        Examples:\n  echo hello | keelfs write /greeting\n  keelfs write /token secret.txt --ttl 30s")]
     Write(WriteArgs),
     /// Replace a whole file if its version is VERSION; prints the resulting version
     #[command(
         after_help = "With VERSION 0 the file must not exist. If the version differs, the exit code is 3 and the current version \
-        is printed. As with write, this cancels the file's expiry unless --ttl gives a new one.\n\n\
+        is printed.\n\n\
         Example:\n  v=$(keelfs stat /greeting --version-only)\n  \
         echo goodbye | keelfs cas /greeting \"$v\" || echo someone was faster"
     )]

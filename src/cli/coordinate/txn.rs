@@ -7,7 +7,6 @@
 use super::watch::escaped;
 use crate::cli::access::{self, Change};
 use crate::cli::args::{GivenPath, RemoteArgs, TxnArgs, TxnItem, TxnItems};
-use crate::cli::files::ttl::warn_of_removed_expiries;
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, Transaction, TreePath};
@@ -45,7 +44,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     let run = async |tree: &Client| {
         check_paths(tree, &items).await?;
         if reads.is_empty() {
-            commit(tree, transaction, &items, &targets, output).await
+            commit(tree, transaction, &targets, output).await
         } else {
             read(tree, &reads, output).await
         }
@@ -108,18 +107,10 @@ fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
 }
 
 /// Commits the transaction, and prints the new version of each target that exists afterwards.
-async fn commit(
-    tree: &Client,
-    transaction: Transaction,
-    items: &[TxnItem<TreePath>],
-    targets: &[TreePath],
-    output: Output,
-) -> ExitResult {
+async fn commit(tree: &Client, transaction: Transaction, targets: &[TreePath], output: Output) -> ExitResult {
     // As in cp(1), the bits of the umask are removed from the modes of new files. The client `tree` knows the umask.
     let transaction = transaction.with_umask_of(tree).await?;
-    let written = items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
-    // A write removes the expiry of its file, which the user may not expect.
-    let committed = warn_of_removed_expiries(tree, written, Box::pin(tree.commit(&transaction))).await?;
+    let committed = Box::pin(tree.commit(&transaction)).await?;
 
     // The result has a version for each target, or 0 if the target does not exist after the transaction.
     let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();

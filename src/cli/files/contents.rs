@@ -5,7 +5,7 @@
 
 use super::input::Input;
 use super::stat::show_version;
-use super::ttl::{warn_of_removed_expiries, warn_of_snapshots};
+use super::ttl::warn_of_snapshots;
 use crate::cli::access::{self, Change};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
@@ -81,10 +81,7 @@ async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, out
         .with_tree(async |client| {
             // Refuse `name/`, unless that is a directory.
             paths::check_file(client, path).await?;
-            // A write without `--ttl` removes the file's expiry, which the user may not expect.
-            let paths_losing_expiry = if args.ttl.is_none() { vec![path] } else { Vec::new() };
-            let write = Box::pin(write_input(client, path, input, args, if_version, output));
-            warn_of_removed_expiries(client, paths_losing_expiry, write).await?;
+            Box::pin(write_input(client, path, input, args, if_version, output)).await?;
             // With `--ttl`, the user may expect the file to vanish entirely, but earlier snapshots keep it.
             Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
             Ok(())

@@ -1,5 +1,5 @@
-//! `keelfs ttl`, which shows or sets the time to live of a file, and the warnings about expiry that `write`, `cas`,
-//! `cp` and `txn` print. A time to live of 0 means that the file does not expire.
+//! `keelfs ttl`, which shows or sets the time to live of a file, and the warning about snapshots that `write` and
+//! `cas` print too. A time to live of 0 means that the file does not expire.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -84,28 +84,6 @@ pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl
     {
         warn(&format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"));
     }
-}
-
-/// Runs `write`, which replaces the contents of these files without giving them an expiry, and so removes the expiries
-/// that they have. If the write succeeds, this warns of each expiry that was removed.
-pub async fn warn_of_removed_expiries<T, E>(
-    client: &Client,
-    paths: impl IntoIterator<Item = &TreePath>,
-    write: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let mut expiring = Vec::new();
-    for path in paths {
-        if Box::pin(client.has_own_expiry(path)).await {
-            expiring.push(path);
-        }
-    }
-    let written = write.await?;
-    for path in expiring {
-        warn(&format!(
-            "{path} no longer expires; set a new expiry with `keelfs ttl`, or use `keelfs update`, which keeps it"
-        ));
-    }
-    Ok(written)
 }
 
 fn expiring_json(file: &Expiring) -> Value {

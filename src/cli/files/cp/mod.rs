@@ -12,7 +12,6 @@ mod download;
 mod item;
 
 use super::input::Input;
-use super::ttl::warn_of_removed_expiries;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::output::Output;
@@ -313,8 +312,7 @@ impl Copier<'_> {
             Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).boxed_local(),
             Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
         };
-        // The write removes the expiry of an existing file, which the user may not expect.
-        let metadata = warn_of_removed_expiries(self.tree, [to], write).await?;
+        let metadata = write.await?;
         if self.preserve {
             let attributes = &metadata.0;
             self.set_in_tree(to, attributes.ino, item).await?;

@@ -216,8 +216,9 @@ async fn a_large_write_has_the_results_of_a_small_one_while_its_directory_change
     let flags = rustix::fs::XattrFlags::empty();
     rustix::fs::setxattr(top.join("old"), "user.keelfs.default-ttl", b"1h own", flags).expect("a default");
     for (path, data) in [("/old/small", &data[..1]), ("/old/large", &data[..])] {
-        for expires in [true, false] {
-            client.write(path, data).await.expect("a write");
+        let (plain, ending) = (WriteOptions::new(), WriteOptions::new().ttl(Duration::ZERO));
+        for (options, expires) in [(plain, true), (plain, true), (ending, false), (plain, false)] {
+            client.write_from(path, data, options).await.expect("a write");
             let ttl = client.ttl(path).await.expect("its expiry");
             assert_eq!(ttl.map(|left| left.as_secs().div_ceil(3600)), expires.then_some(1), "{path}");
         }

@@ -38,11 +38,8 @@ done <<<"$ROWS"
 
 # shellcheck disable=SC2016 # check expands it
 in_tree='/${PWD#*/mnt1/}/f'
-for command in "keelfs write $in_tree" "keelfs cp /etc/passwd :$in_tree"; do
+for command in "keelfs write $in_tree" "keelfs cp /etc/passwd :$in_tree" "keelfs txn --write $in_tree=/etc/passwd"; do
     check "$command" f 0 none
-    check "$command" f 1h none
-    check "$command" f '' new
+    check "$command" f 1h stays
+    check "$command" f '' stays
 done
-check "keelfs txn --write $in_tree=/etc/passwd" f 0 none
-check "keelfs txn --write $in_tree=/etc/passwd" f 1h stays
-check "keelfs txn --write $in_tree=/etc/passwd" f '' stays

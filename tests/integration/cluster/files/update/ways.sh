@@ -12,10 +12,10 @@ replace() {
         update) keelfs update mnt1/f -- tr old NEW ;;
         'attribute cas') set_attribute cas "$version"$'\nNEW' mnt1/f ;;
         '>') cat new >mnt1/f ;;
-        write) says 'no longer expires' keelfs write /f new ;;
-        cas) says 'no longer expires' keelfs cas /f "$version" new ;;
-        cp) says 'no longer expires' keelfs cp new :/f ;;
-        'txn --write') says 'no longer expires' keelfs txn --write /f=new ;;
+        write) keelfs write /f new ;;
+        cas) keelfs cas /f "$version" new ;;
+        cp) keelfs cp new :/f ;;
+        'txn --write') keelfs txn --write /f=new ;;
         'sed -i') sed -i s/old/NEW/ mnt1/f ;;
         'attribute replace-if') cp new mnt1/g && set_attribute replace-if "$version" mnt1/g && mv mnt1/g mnt1/f ;;
     esac
@@ -56,3 +56,15 @@ while IFS='|' read -r _ names cells; do
         check "${way# }" "$cells"
     done
 done <<<"$ROWS"
+
+# A large content takes another way. It keeps the expiry too, and never gets that of its hidden file.
+head -c 2M /dev/zero >large
+for content in new large; do
+    create
+    keelfs write /f "$content"
+    test "$(attribute ttl mnt1/f)" -le 3600
+    keelfs write /f "$content" --ttl 0
+    is none keelfs ttl /f
+    keelfs write /f "$content"
+    is none keelfs ttl /f
+done
