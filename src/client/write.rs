@@ -109,7 +109,7 @@ enum CopyMethod {
 /// The outcome of one attempt to share the data of a file.
 enum SharedData {
     OneVersion,
-    /// The source has changed between two commands.
+    /// The source has changed meanwhile.
     MixedVersions,
 }
 
@@ -428,24 +428,30 @@ async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, F
         client.execute::<Copied>(command, Bytes::new())
     };
 
-    // If one command shares the whole file, the version needs no check, because one command sees only one version. A
-    // rare race remains (docs/library.md): if the source gets a larger content with thousands of extents after its size
-    // was read, a partial copy can pass for a whole one.
     let before = client.ask(ask::attributes(from)).await?;
     let Copied(mut end) = copy_from(0).await?;
-    if end >= before.size {
+    if end == 0 {
+        // The source was empty.
         return Ok(SharedData::OneVersion);
     }
+    // The log index of that first command.
+    let began = client.ask(ask::attributes(to)).await?.version;
 
-    while end < before.size {
-        match copy_from(end).await? {
-            // The source has become shorter.
-            Copied(0) => break,
-            Copied(length) => end += length,
+    // Only the size of the version that the first command has seen tells whether the copy is whole.
+    loop {
+        let source = client.ask(ask::attributes(from)).await?;
+        // A busy file has usually changed between `before` and the first command, which is harmless. Its `version`
+        // cannot be compared with `began`, because a transaction may give a file a version below its own index.
+        let is_unchanged = source.version == before.version || source.change < began;
+        if !is_unchanged {
+            return Ok(SharedData::MixedVersions);
         }
+        if end >= source.size {
+            return Ok(SharedData::OneVersion);
+        }
+        let Copied(length) = copy_from(end).await?;
+        end += length;
     }
-    let after = client.ask(ask::attributes(from)).await?;
-    Ok(if after.version == before.version { SharedData::OneVersion } else { SharedData::MixedVersions })
 }
 
 /// Write `first`, and then the rest of the stream, into an empty file.

@@ -242,6 +242,38 @@ async fn a_large_write_has_the_results_of_a_small_one_while_its_directory_change
     assert_eq!(kind(write_while("/new/large", &remove_hidden).await), ErrorKind::NotFound);
 }
 
+/// One command shares only a part of the large content, but more than the size of the small one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_is_whole_while_its_source_gets_contents_of_other_sizes() {
+    let cluster = Cluster::start(1, [1]);
+    let client = connect(&cluster, 1).await;
+    let large = fs::File::create(cluster.at(1).join("large")).expect("a file");
+    for extent in 0..=keelfs::limits::COPY_EXTENTS_MAX {
+        large.write_all_at(b"x", (extent * MIB) as u64).expect("a write");
+    }
+    client.write("/small", pattern(MIB)).await.expect("a write");
+    let sizes = [MIB as u64, large.metadata().expect("its size").len()];
+    let copy = async |from, to: &str| client.copy(from, to, WriteOptions::new()).await;
+    copy("/small", "/source").await.expect("a copy");
+
+    let is_over = AtomicBool::new(false);
+    let alternate = async {
+        for from in ["/large", "/small"].repeat(20) {
+            assert!(sizes.contains(&copy(from, "/source").await.expect("a copy").size()));
+        }
+        is_over.store(true, SeqCst);
+    };
+    let keep_copying = async |number| {
+        while !is_over.load(SeqCst) {
+            match copy("/source", &format!("/copy-{number}")).await {
+                Ok(file) => assert!(sizes.contains(&file.size()), "a copy has {} bytes", file.size()),
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Changed),
+            }
+        }
+    };
+    tokio::join!(alternate, futures_util::future::join_all((0..6).map(keep_copying)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_file_is_not_taken_for_a_failed_cluster() {
     let cluster = Cluster::start(1, [1]);
