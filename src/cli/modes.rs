@@ -4,6 +4,7 @@
 //! A copy to this machine is first written to a hidden file beside its target ([`copy_beside`]), so that a failed copy
 //! leaves the target as it was. [`install`] then puts the complete copy in the target's place.
 
+use crate::client::NewMode;
 use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, listxattr};
 use rustix::process::geteuid;
@@ -13,10 +14,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// The permissions of a local source file. Standard input (`-`), and whatever is no regular file, count as 0666.
-pub fn of_source(source: &Path) -> u32 {
+/// The mode for the copy of a local file. Standard input (`-`), and whatever is no regular file, count as 0666.
+pub fn of_source(source: &Path) -> NewMode {
     let file = source.metadata().ok().filter(|file| file.is_file() && source != "-");
-    file.map_or(0o666, |file| file.mode() & 0o777)
+    file.map_or(NewMode::DEFAULT, |file| NewMode::of_copy(file.mode()))
 }
 
 /// The local file that a copy to this path replaces or creates, as an absolute path. Symbolic links are followed.

@@ -7,12 +7,11 @@
 //! Each call goes to the *proxy*, which stands for the cluster in this process, and has the client's session. The proxy
 //! retries the call until its deadline.
 
-use super::error::{Error, Result};
+use super::error::Result;
 use super::path::TreePath;
 use super::queues::WriteQueues;
 use crate::fs::{
-    AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal,
-    Reply,
+    Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal, Reply,
 };
 use crate::proxy::ask::{self, Ask, Within, typed};
 use crate::proxy::{Failure, Proxy, Sender, View};
@@ -44,7 +43,7 @@ pub struct Client {
     pub(crate) timeout: Duration,
     credentials: Credentials,
     /// Applies to new files and directories whose mode the caller does not choose.
-    pub(crate) umask: u32,
+    pub(super) umask: u32,
     /// Makes this client's conditional writes to one file wait for each other.
     pub(super) queues: Arc<WriteQueues>,
     /// The tasks that give back locks and views in the background. [`Client::close`] waits for them.
@@ -230,28 +229,6 @@ impl Client {
             found if found.kind == FileKind::Directory => Ok(Location { parent: found.ino, name }),
             _ => Err(Failure::from(Refusal::NotDirectory).into()),
         }
-    }
-
-    /// The mode of a new file at this path: `mode` without the bits of the umask. If the directory has a default access
-    /// list, the umask does not apply.
-    pub(crate) async fn new_mode(&self, path: &TreePath, mode: u32) -> Result<u32> {
-        // If the umask would remove no bit, the directory need not be asked for its access list.
-        if mode & self.umask == 0 {
-            return Ok(mode);
-        }
-        let Some((parent, _)) = path.split() else { return Ok(mode) };
-        match self.default_acl(&parent).await {
-            Ok(Some(_)) => Ok(mode),
-            // If the query was refused, as for a missing directory, the caller's write will fail too. That failure has
-            // the better message, so the refusal is ignored here.
-            Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
-            Err(failure) => Err(Error::from(failure).during("write", path)),
-        }
-    }
-
-    async fn default_acl(&self, directory: &TreePath) -> Result<Option<Bytes>, Failure> {
-        let ino = self.resolve(directory).await?.ino;
-        self.xattr(ino, AclKind::Default.name().into()).await
     }
 
     /// The delegations of all mounts. Nodes of earlier releases do not know the query, and grant no delegations.

@@ -5,6 +5,7 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
+use super::modes::own_umask;
 use super::probe::{choose_cluster, no_response};
 use crate::net::{Keys, NodeList};
 use crate::proxy;
@@ -46,7 +47,9 @@ impl Client {
 
     /// A client with a session that is named after this process and its purpose.
     pub(crate) fn with_session(nodes: &proxy::Client, purpose: &str, timeout: Duration) -> Client {
-        Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout)
+        let mut client = Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout);
+        client.umask = own_umask();
+        client
     }
 }
 

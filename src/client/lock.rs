@@ -389,7 +389,7 @@ impl LockSession {
             let is_missing = client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound);
             if is_missing {
                 // Version 0 demands that the path is still free, so a file that was created meanwhile is not replaced.
-                let create = Transaction::new().if_version(&path, 0).publish(&path, contents, 0o666 & !client.umask);
+                let create = Transaction::new().if_version(&path, 0).publish(&path, contents);
                 let _ = client.commit_as(self.sender, &create).await;
             }
         }
@@ -470,7 +470,7 @@ impl Lock {
         for (path, contents) in files {
             TreePath::with(path.as_ref(), "publish", |path| self.check_is_other_file(path)).await?;
             let contents = Bytes::copy_from_slice(contents.as_ref());
-            transaction = transaction.publish(path.as_ref(), contents.clone(), 0o666 & !client.umask);
+            transaction = transaction.publish(path.as_ref(), contents.clone());
             published.push((path.as_ref().into(), contents));
         }
 

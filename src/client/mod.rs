@@ -7,7 +7,8 @@
 //!
 //! Paths begin at the root of the tree, or at the directory of a scoped certificate. Symbolic links are never followed:
 //! a target such as `/srv/shared/app` has a meaning only on a machine that mounts the tree. No permissions are checked:
-//! the client may do all that its certificate allows. New files belong to the user who runs the program.
+//! the client may do all that its certificate allows. New files belong to the user who runs the program, and obey
+//! the umask that the program had when it connected.
 //!
 //! For example, [`Client::read`] returns the contents of a file with its version, and [`Client::compare_and_swap`]
 //! replaces the contents only if the file still has that version.
@@ -15,7 +16,7 @@
 // | layer | modules | contents |
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
-// | 2 | `queues` `calls` | the client, and its calls by inode |
+// | 2 | `queues` `calls` `modes` | the client, its calls by inode, and the modes of new files |
 // | 3 | `probe` `connect` `upgrade` | which nodes, which certificate, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 // | 5 | `view` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
@@ -32,6 +33,7 @@ mod expiry;
 mod links;
 mod lock;
 mod metadata;
+mod modes;
 mod names;
 mod path;
 mod probe;
@@ -66,6 +68,7 @@ pub use write::WriteOptions;
 pub(crate) use calls::own_credentials;
 pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
 pub(crate) use expiry::Expiring;
+pub(crate) use modes::NewMode;
 pub(crate) use path::TreePath;
 pub(crate) use probe::{Chosen, ClusterProbe, choose_cluster, no_response};
 pub(crate) use read::ATTEMPTS;

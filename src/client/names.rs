@@ -44,9 +44,8 @@ impl Client {
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
     }
 
-    /// Create a directory, with mode 755, or as the default access list of its parent says.
+    /// Create a directory, with mode 777 less the umask, or as the default access list of its parent says.
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result {
-        // Without a default access list, the client's umask, 022, reduces this mode to 755.
         TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, 0o777).await }).await
     }
 

@@ -7,8 +7,8 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
+use super::modes::NewMode;
 use super::path::TreePath;
-use super::write::MODE;
 use crate::fs::{self, Check, Location, LogIndex, Refusal, Reply, Step, path_below};
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX};
 use crate::proxy::{Failure, Sender};
@@ -35,7 +35,7 @@ enum Condition {
 
 #[derive(Clone, Debug)]
 enum Change {
-    Write { contents: Bytes, mode: u32, is_ephemeral: bool },
+    Write { contents: Bytes, mode: NewMode, is_ephemeral: bool },
     RenameTo(PathBuf),
     Remove,
 }
@@ -70,17 +70,21 @@ impl Transaction {
     /// Create a file or replace its contents. An existing file keeps its owner, permissions, attributes, expiry
     /// and other names.
     pub fn write(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>) -> Transaction {
-        self.write_with_mode(path, contents, MODE)
+        self.write_with_new_mode(path.as_ref(), contents.into(), NewMode::DEFAULT)
     }
 
-    /// As [`Transaction::write`], with the permissions that the file gets if it is created, instead of `0o644`.
+    /// As [`Transaction::write`], with the permissions that the file gets if it is created. No umask applies.
     pub fn write_with_mode(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>, mode: u32) -> Transaction {
-        self.change(path.as_ref(), Change::Write { contents: contents.into().into(), mode, is_ephemeral: false })
+        self.write_with_new_mode(path.as_ref(), contents.into(), NewMode::Exact(mode))
+    }
+
+    pub(crate) fn write_with_new_mode(self, path: &Path, contents: Vec<u8>, mode: NewMode) -> Transaction {
+        self.change(path, Change::Write { contents: contents.into(), mode, is_ephemeral: false })
     }
 
     /// Create an ephemeral file, which is removed when the session ends. It replaces a file at the path.
-    pub(super) fn publish(self, path: &Path, contents: Bytes, mode: u32) -> Transaction {
-        self.change(path, Change::Write { contents, mode, is_ephemeral: true })
+    pub(super) fn publish(self, path: &Path, contents: Bytes) -> Transaction {
+        self.change(path, Change::Write { contents, mode: NewMode::DEFAULT, is_ephemeral: true })
     }
 
     /// Rename a file or a directory. It replaces a file or an empty directory at `to`.
@@ -91,18 +95,6 @@ impl Transaction {
     /// Remove a file or an empty directory. It must exist.
     pub fn remove(self, path: impl AsRef<Path>) -> Transaction {
         self.change(path.as_ref(), Change::Remove)
-    }
-
-    /// Apply the client's umask to the modes of new files, as cp(1) does.
-    pub(crate) async fn with_umask_of(mut self, client: &Client) -> Result<Transaction> {
-        for (path, change) in &mut self.changes {
-            if let Change::Write { mode, .. } = change {
-                // `with` is used only to parse the path, so that the error for an invalid one begins "cannot write".
-                let path = TreePath::with(path.as_path(), "write", |path| async { Ok(path) }).await?;
-                *mode = client.new_mode(&path, *mode).await?;
-            }
-        }
-        Ok(self)
     }
 
     fn check(mut self, path: &Path, condition: Condition) -> Transaction {
@@ -290,7 +282,11 @@ impl Client {
     async fn to_step(&self, path: &Path, change: &Change) -> Result<Step> {
         let at = self.location(path, change.action()).await?;
         Ok(match *change {
-            Change::Write { mode, is_ephemeral, .. } => Step::Write { at, pieces: Vec::new(), mode, is_ephemeral },
+            Change::Write { mode, is_ephemeral, .. } => {
+                let mode = self.mode_in(at.parent, mode).await;
+                let mode = mode.map_err(|failure| Error::call("write", &shown(path), &failure))?;
+                Step::Write { at, pieces: Vec::new(), mode, is_ephemeral }
+            }
             Change::RenameTo(ref to) => Step::Rename { from: at, to: self.location(to, "create").await? },
             Change::Remove => Step::Remove { at },
         })

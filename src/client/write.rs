@@ -11,6 +11,7 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::expiry::{expiry, unless_deleted};
 use super::metadata::Metadata;
+use super::modes::NewMode;
 use super::path::TreePath;
 use super::read::{ATTEMPTS, check_is_file};
 use crate::fs::*;
@@ -24,8 +25,6 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// When the hidden file of an unfinished upload expires: after a day, in nanoseconds.
 const UNFINISHED_NS: u64 = 86_400_000_000_000;
-/// Mode of a new file.
-pub(super) const MODE: u32 = 0o644;
 /// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
 /// [`Client::copy`] reads a file of up to this size, and writes it again, which takes one command. For a larger file,
@@ -43,7 +42,7 @@ pub struct WriteOptions {
     ttl: Option<Duration>,
     /// Without a `ttl`, an existing file loses its expiry.
     resets_expiry: bool,
-    mode: Option<u32>,
+    mode: Option<NewMode>,
 }
 
 impl WriteOptions {
@@ -68,8 +67,13 @@ impl WriteOptions {
         WriteOptions { resets_expiry: true, ..self }
     }
 
-    /// The permissions, if the file is created. No umask applies. Default: `0o644`.
+    /// The permissions, if the file is created. No umask applies to them. Default: `0o666`, or for a copy those of its
+    /// source, less the umask.
     pub fn mode(self, mode: u32) -> WriteOptions {
+        self.new_mode(NewMode::Exact(mode))
+    }
+
+    pub(crate) fn new_mode(self, mode: NewMode) -> WriteOptions {
         WriteOptions { mode: Some(mode), ..self }
     }
 }
@@ -182,7 +186,8 @@ impl Client {
     }
 
     /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, both files share their
-    /// data: that is fast, and needs no space on the disks.
+    /// data: that is fast, and needs no space on the disks. A source that changes during each of ten attempts gives
+    /// [`ErrorKind::Changed`].
     pub async fn copy(&self, from: impl AsRef<Path>, to: impl AsRef<Path>, options: WriteOptions) -> Result<Metadata> {
         self.copy_path(from.as_ref(), to.as_ref(), options).await
     }
@@ -190,8 +195,9 @@ impl Client {
     async fn copy_path(&self, from: &Path, to: &Path, options: WriteOptions) -> Result<Metadata> {
         let deadline = self.deadline();
         loop {
-            let (ino, method) =
+            let (Attributes { ino, mode, .. }, method) =
                 TreePath::with(from, "read", |from| async move { self.find_source(&from).await }).await?;
+            let options = options.new_mode(options.mode.unwrap_or(NewMode::of_copy(mode)));
             let put = |to| async move {
                 match method {
                     CopyMethod::WriteAgain(bytes) => self.write_small(&to, bytes, options).await,
@@ -212,12 +218,12 @@ impl Client {
         }
     }
 
-    /// The inode of the file to copy, and how to copy it.
-    async fn find_source(&self, path: &TreePath) -> Result<(Ino, CopyMethod)> {
+    /// The file to copy, and how to copy it.
+    async fn find_source(&self, path: &TreePath) -> Result<(Attributes, CopyMethod)> {
         let file = self.resolve(path).await?;
         check_is_file(&file)?;
         if file.size > COPIED_BYTES_MAX.into() {
-            return Ok((file.ino, CopyMethod::ShareData));
+            return Ok((file, CopyMethod::ShareData));
         }
         let method = match self.open_inode(path, file.ino, COPIED_BYTES_MAX).await {
             Ok(mut reader) if reader.size() <= COPIED_BYTES_MAX.into() => {
@@ -229,7 +235,7 @@ impl Client {
             Err(error) if error.kind() == ErrorKind::NotFound => CopyMethod::ShareData,
             Err(error) => return Err(error),
         };
-        Ok((file.ino, method))
+        Ok((file, method))
     }
 
     /// Write a file with one command if its content is small, and otherwise through a hidden file. Both ways give the
@@ -237,9 +243,14 @@ impl Client {
     async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
         let keeps_expiry = options.ttl.is_none() && !options.resets_expiry;
         let expiry = if keeps_expiry { ExpiryChange::Keep } else { expiry(options.ttl)? };
-        let mode = options.mode.unwrap_or(MODE);
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
-        let to = WriteTarget { location: self.locate(path).await?, expected, expiry, mode };
+        let location = self.locate(path).await?;
+        let mode = match expected {
+            // This write cannot create the file, so save the query for its mode.
+            Expected::Version(LogIndex(1..)) => OWNERS_BITS,
+            _ => self.mode_in(location.parent, options.mode.unwrap_or(NewMode::DEFAULT)).await?,
+        };
+        let to = WriteTarget { location, expected, expiry, mode };
         let written = match source {
             NewContent::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
                 self.put_at_once(to, first).await.map_err(Error::from)

@@ -46,7 +46,7 @@ pub async fn write(
     expiry_ns: Option<u64>,
     content: Bytes,
 ) -> Response {
-    let mut options = WriteOptions::new().reset_expiry();
+    let mut options = WriteOptions::new().mode(0o644).reset_expiry();
     // In the protocol, an expiry of 0 is the same as an absent one: an existing file loses its expiry, but a new file
     // still gets the `default-ttl` of its directory. A `ttl` of zero would override that default too, so 0 is not
     // passed on.

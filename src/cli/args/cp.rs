@@ -13,7 +13,7 @@ pub struct CpArgs {
     /// Copy directories with everything in them, and symbolic links as links
     #[arg(short, long)]
     pub recursive: bool,
-    /// Keep the permissions and times, and as root the owners
+    /// Keep the permissions, ACLs and times, and as far as you may the owners and groups
     #[arg(short, long)]
     pub preserve: bool,
     #[command(flatten)]

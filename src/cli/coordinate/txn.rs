@@ -83,7 +83,7 @@ fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
                 let contents = load(&file, bytes_left).context(|| format!("cannot read {}", file.display()))?;
                 bytes_left = bytes_left.saturating_sub(contents.len());
                 targets.push(path.clone());
-                transaction.write_with_mode(path, contents, modes::of_source(&file))
+                transaction.write_with_new_mode(path.as_ref(), contents, modes::of_source(&file))
             }
             TxnItem::Rename(from, to) => {
                 targets.push(to.clone());
@@ -108,8 +108,6 @@ fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
 
 /// Commits the transaction, and prints the new version of each target that exists afterwards.
 async fn commit(tree: &Client, transaction: Transaction, targets: &[TreePath], output: Output) -> ExitResult {
-    // As in cp(1), the bits of the umask are removed from the modes of new files. The client `tree` knows the umask.
-    let transaction = transaction.with_umask_of(tree).await?;
     let committed = Box::pin(tree.commit(&transaction)).await?;
 
     // The result has a version for each target, or 0 if the target does not exist after the transaction.

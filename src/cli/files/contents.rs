@@ -99,17 +99,15 @@ async fn write_input(
     if_version: Option<u64>,
     output: Output,
 ) -> ExitResult {
-    let mut options = WriteOptions::new();
+    let mut options = WriteOptions::new().new_mode(modes::of_source(&args.file));
     if let Some(ttl) = args.ttl {
         options = options.ttl(Duration::from_nanos(ttl.ns));
     }
     if let Some(version) = if_version {
         options = options.if_version(version);
     }
-    // If the write creates the file, the file gets the mode of the local source without the umask, as with cp(1).
-    let mode = client.new_mode(path, modes::of_source(&args.file)).await?;
 
-    match client.write_from(path, input, options.mode(mode)).await {
+    match client.write_from(path, input, options).await {
         Ok(file) => show_version(output, path, file.version()),
         Err(error) => {
             let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), if_version) else {

@@ -12,21 +12,8 @@ pub mod runtime;
 pub mod system_log;
 pub mod trace;
 
-use rustix::fs::Mode;
-use std::sync::{LazyLock, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
-
-/// The umask of this process. umask(2) can read the mask only by setting another one for a moment, which affects the
-/// files that other threads create in that moment. So the mask is read only once, and the temporary mask is a strict
-/// one, which keeps such files private.
-pub fn umask() -> u32 {
-    static MASK: LazyLock<u32> = LazyLock::new(|| {
-        let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
-        rustix::process::umask(mask);
-        mask.as_raw_mode()
-    });
-    *MASK
-}
 
 /// Makes a blocking call in its own thread, with a time limit, because a call into a mount may never return. `None`:
 /// the call has not returned in time, and continues in its thread.

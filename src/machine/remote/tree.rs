@@ -37,9 +37,7 @@ impl Remote {
     /// client, as [`Remote::with_tree`] does. A subcommand that only reads metadata needs no session.
     pub async fn tree(&self) -> ExitResult<client::Client> {
         self.check_access().await?;
-        let mut tree = client::Client::with_session(self.client(), &purpose(), self.timeout);
-        tree.umask = crate::machine::process::umask();
-        Ok(tree)
+        Ok(client::Client::with_session(self.client(), &purpose(), self.timeout))
     }
 
     /// Use the tree, and end the session afterwards. If the work fails on full disks, the error also says how much

@@ -11,7 +11,7 @@ pub struct Copier<'a> {
     pub tree: &'a Client,
     /// `--recursive`: directories are copied, and symbolic links are copied as links.
     pub recursive: bool,
-    /// `--preserve`: a copy gets the mode and the times of its source, and its owner if the caller is root.
+    /// `--preserve`: a copy gets the permissions, the owner and the times of its source.
     pub preserve: bool,
     /// The copy of a read-only directory must be writable while it is filled. This lists such new local directories,
     /// each with the permission bits that were added for that time. Parents come first.

@@ -5,7 +5,8 @@
 //! [`modes::install`] writes the content into the old file instead.
 
 use super::copier::Copier;
-use super::item::{FileInfo, set_local};
+use super::item::FileInfo;
+use super::preserve::set_local;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes;
 use crate::client::{self, ATTEMPTS, TreePath};
@@ -26,23 +27,26 @@ impl Copier<'_> {
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
         let has_other_names = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
 
+        let preserved = self.preserved(&Endpoint::Tree(from.clone()), item).await?;
         // With `--preserve`, the copy is private until it gets the owner and the mode of its source.
         let mode = if self.preserve { 0o600 } else { item.mode };
         let mut copy = modes::copy_beside(&target, mode).context(failed)?;
         let size = self.read_into(copy.as_file_mut(), from, &failed).await?;
 
-        if !self.preserve {
+        let Some(preserved) = &preserved else {
             // `install` lets an existing target keep its owner, its mode and its other names.
             modes::install(copy, &target).context(failed)?;
-        } else if has_other_names {
+            return Ok(size);
+        };
+        if has_other_names {
             // The other names must get the new content too, so `install` writes into the target's inode, and discards
             // the copy. It is therefore the target that needs the attributes of the source.
             modes::install(copy, &target).context(failed)?;
-            set_local(&target, item).context(failed)?;
+            set_local(&target, preserved).context(failed)?;
         } else {
             // The copy gets the attributes of the source, and so needs nothing from the file that it replaces. A plain
             // rename is enough.
-            set_local(copy.path(), item).context(failed)?;
+            set_local(copy.path(), preserved).context(failed)?;
             copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
         }
         Ok(size)

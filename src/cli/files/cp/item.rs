@@ -1,22 +1,21 @@
-//! The steps of `cp` other than copying data: reading attributes and entries, creating directories and links, and
-//! setting attributes. Each step works on an [`Endpoint`], which is a path on this machine or in the tree.
+//! The steps of `cp` other than copying data: reading attributes and entries, and creating directories and
+//! links. Each step works on an [`Endpoint`], which is a path on this machine or in the tree.
 
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes::hidden_beside;
 use crate::cli::paths;
 use crate::client::{self, DirEntry};
-use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
+use crate::fs::{Attributes, FileKind, Ino, Timestamp};
 use crate::fuse::table::mounts;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mounted_path::local_target;
 use crate::proxy::ask;
-use rustix::fs::{AtFlags, CWD, Statx, Timespec, Timestamps, major, minor, utimensat};
-use std::fmt::Display;
-use std::fs::{DirBuilder, Metadata, Permissions};
+use rustix::fs::{Statx, major, minor};
+use std::fs::{DirBuilder, Metadata};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, symlink};
 use std::path::Path;
 
 /// The attributes of a file of any kind, on this machine or in the tree, as far as `cp` needs them.
@@ -27,10 +26,10 @@ pub struct FileInfo {
     pub ino: u64,
     pub size: u64,
     pub mode: u32,
-    uid: u32,
-    gid: u32,
-    atime: Timestamp,
-    mtime: Timestamp,
+    pub uid: u32,
+    pub gid: u32,
+    pub atime: Timestamp,
+    pub mtime: Timestamp,
 }
 
 /// Whether a symbolic link on this machine is followed, or stands for itself. This choice does not apply to a link in
@@ -118,7 +117,7 @@ impl Copier<'_> {
     /// `source` lacks are recorded, and taken away again at the end.
     pub async fn make_directory(&self, endpoint: &Endpoint, source: &FileInfo, links: Links) -> ExitResult {
         match endpoint {
-            Endpoint::Local(path) => match DirBuilder::new().mode(source.mode & 0o777 | 0o700).create(path) {
+            Endpoint::Local(path) => match DirBuilder::new().mode(self.first_mode(source) | 0o700).create(path) {
                 Ok(()) => {
                     let added_bits = !source.mode & 0o700;
                     // With `--preserve`, the whole mode is set at the end anyway.
@@ -132,7 +131,7 @@ impl Copier<'_> {
             },
             // The root always exists, and has no parent in which it could be created.
             Endpoint::Tree(path) if path.is_root() => Ok(()),
-            Endpoint::Tree(path) => match self.tree.make_directory(path, source.mode & 0o777).await {
+            Endpoint::Tree(path) => match self.tree.make_directory(path, self.first_mode(source)).await {
                 Err(error) if error.kind() == client::ErrorKind::AlreadyExists => {
                     self.check_is_directory(endpoint, links).await
                 }
@@ -197,36 +196,6 @@ impl Copier<'_> {
         if is_same { Err(paths::own_target(link, to)) } else { Ok(()) }
     }
 
-    /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn set_attributes(&self, endpoint: &Endpoint, source: &FileInfo) -> ExitResult {
-        match endpoint {
-            Endpoint::Local(path) => {
-                set_local(path, source).context(|| format!("cannot set the attributes of {endpoint}"))
-            }
-            Endpoint::Tree(path) => {
-                let found = self.tree.resolve(path).await;
-                let ino = found.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))?.ino;
-                self.set_in_tree(endpoint, ino, source).await
-            }
-        }
-    }
-
-    /// Set the mode and the times of an inode, and its owner if the caller is root. `endpoint` is for the error
-    /// message.
-    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, source: &FileInfo) -> ExitResult {
-        let is_root = rustix::process::geteuid().is_root();
-        let changes = AttributeChanges {
-            mode: Some(source.kept_mode()),
-            uid: is_root.then_some(source.uid),
-            gid: is_root.then_some(source.gid),
-            size: None,
-            atime: Some(TimeChange::To(source.atime)),
-            mtime: Some(TimeChange::To(source.mtime)),
-        };
-        let set = self.tree.run(Command::SetAttributes { ino, changes }).await;
-        set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
-    }
-
     /// The inode number of the directory `to`, if `from` and `to` are both in this tree. Only then can `to` be inside
     /// `from`, and the caller uses the number to avoid copying `to` into itself. A local path is in this tree if it is
     /// in one of the tree's mounts.
@@ -253,14 +222,6 @@ impl Copier<'_> {
     }
 }
 
-impl FileInfo {
-    /// The mode of a copy with `--preserve`. Only root keeps the owner. Another user's copy loses the set-user-ID and
-    /// set-group-ID bits, because it must not run with the rights of its new owner.
-    fn kept_mode(&self) -> u32 {
-        if rustix::process::geteuid().is_root() { self.mode } else { self.mode & 0o1777 }
-    }
-}
-
 fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, FileInfo)>> {
     let entries = std::fs::read_dir(path)?.map(|entry| {
         let entry = entry?;
@@ -278,15 +239,4 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
         }
         made => made,
     }
-}
-
-/// Set the mode and the times of a local file, and its owner if the caller is root.
-pub fn set_local(path: &Path, source: &FileInfo) -> std::io::Result<()> {
-    if rustix::process::geteuid().is_root() {
-        chown(path, Some(source.uid), Some(source.gid))?;
-    }
-    std::fs::set_permissions(path, Permissions::from_mode(source.kept_mode()))?;
-    let time = |at: Timestamp| Timespec { tv_sec: at.seconds, tv_nsec: at.nanos.into() };
-    let times = Timestamps { last_access: time(source.atime), last_modification: time(source.mtime) };
-    Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
 }

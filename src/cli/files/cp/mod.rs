@@ -10,13 +10,14 @@
 mod copier;
 mod download;
 mod item;
+mod preserve;
 
 use super::input::Input;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::output::Output;
 use crate::cli::{find, paths};
-use crate::client::WriteOptions;
+use crate::client::{NewMode, WriteOptions};
 use crate::fs::FileKind;
 use crate::machine::console::{Progress, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
@@ -26,6 +27,7 @@ use copier::Copier;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use item::{FileInfo, Links};
+use preserve::Preserved;
 use serde_json::json;
 use std::collections::HashMap;
 
@@ -52,7 +54,7 @@ struct CopyTask {
 /// The result of a [`CopyTask`]. A symbolic link counts as a file of 0 bytes.
 enum TaskOutcome {
     File { bytes: u64 },
-    Directory { entries: Vec<CopyTask> },
+    Directory { entries: Vec<CopyTask>, preserved: Option<Preserved> },
 }
 
 /// What was copied so far.
@@ -64,7 +66,7 @@ struct Copied {
     errors: Vec<ExitError>,
     /// With `--preserve`: the copied directories, parents first. Their attributes are set at the end, because each new
     /// entry changes the time of its directory.
-    unfinished_directories: Vec<(Endpoint, FileInfo)>,
+    unfinished_directories: Vec<(Endpoint, Preserved)>,
 }
 
 /// `keelfs cp`
@@ -177,8 +179,8 @@ impl Copier<'_> {
         self.run(tasks, copied).await?;
 
         // Now that the directories are filled, give them their final attributes, children first.
-        while let Some((endpoint, item)) = copied.unfinished_directories.pop() {
-            self.set_attributes(&endpoint, &item).await?;
+        while let Some((endpoint, preserved)) = copied.unfinished_directories.pop() {
+            self.set_attributes(&endpoint, &preserved).await?;
         }
         // `make_directory` has given the owner all permissions on new local directories, so that they could be filled.
         self.remove_added_permissions()
@@ -244,10 +246,10 @@ impl Copier<'_> {
                     copied.files += 1;
                     copied.bytes += bytes;
                 }
-                Ok(TaskOutcome::Directory { entries }) => {
+                Ok(TaskOutcome::Directory { entries, preserved }) => {
                     copied.directories += 1;
-                    if self.preserve {
-                        copied.unfinished_directories.push((task.to, task.item));
+                    if let Some(preserved) = preserved {
+                        copied.unfinished_directories.push((task.to, preserved));
                     }
                     waiting.extend(entries);
                 }
@@ -278,6 +280,7 @@ impl Copier<'_> {
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
+                let preserved = self.preserved(from, item).await?;
                 let entries = self.entries(from).await?.into_iter();
                 let task_for_entry = |(name, item): (Vec<u8>, FileInfo)| CopyTask {
                     from: from.entry(&name),
@@ -286,7 +289,7 @@ impl Copier<'_> {
                     is_named: false,
                     top_target_ino: *top_target_ino,
                 };
-                Ok(TaskOutcome::Directory { entries: entries.map(task_for_entry).collect() })
+                Ok(TaskOutcome::Directory { entries: entries.map(task_for_entry).collect(), preserved })
             }
             FileKind::File => Ok(TaskOutcome::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
             FileKind::Symlink if self.recursive => {
@@ -307,15 +310,16 @@ impl Copier<'_> {
             (_, Endpoint::Tree(to)) => to,
             (Endpoint::Local(_), Endpoint::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
-        let options = WriteOptions::new().mode(self.tree.new_mode(to, item.mode & 0o777).await?);
+        let preserved = self.preserved(from, item).await?;
+        let options = WriteOptions::new().new_mode(NewMode::of_copy(self.first_mode(item)));
         let write = match from {
             Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).boxed_local(),
             Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
         };
         let metadata = write.await?;
-        if self.preserve {
+        if let Some(preserved) = &preserved {
             let attributes = &metadata.0;
-            self.set_in_tree(to, attributes.ino, item).await?;
+            self.set_in_tree(to, attributes.ino, preserved).await?;
         }
         Ok(metadata.size())
     }

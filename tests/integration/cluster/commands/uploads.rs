@@ -66,3 +66,8 @@ fn large_writes_change_what_small_ones_change() {
         .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b".keelfs-write-"));
     assert_eq!(hidden.count(), 0, "a temporary file was left");
 }
+
+#[test]
+fn a_preserving_copy_keeps_the_group_of_a_member() {
+    crate::cluster::shell::script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("groups.sh"));
+}

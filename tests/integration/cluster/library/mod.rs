@@ -1,6 +1,7 @@
 //! `keelfs::client` on real clusters, as docs/library.md describes it.
 
 mod examples;
+mod modes;
 
 use super::manual::page;
 use crate::common::process::run;

@@ -78,6 +78,23 @@ keelfs write /acl/c source
 keelfs txn --write /acl/d=source
 same_permissions acl/model acl/a mnt1/acl/{b,c,d}
 
+# --preserve keeps the access lists in each direction, and leaves none that a copy has inherited or had before.
+mkdir -p lists/plain
+head -c 100K /dev/zero | tee lists/{listed,plain/file} >/dev/null
+chown -R 33:34 lists
+chmod 600 lists/listed
+setfacl -m u:36:rw lists/listed
+setfacl -m u:36:rx,d:u:37:r lists
+for _ in new existing; do
+    keelfs cp -rp lists :/acl/
+    keelfs cp -rp :/acl/lists/. :/acl/again
+    keelfs cp -rp :/acl/again acl/
+    for name in . listed plain plain/file; do
+        same_permissions "lists/$name" {mnt1/acl/lists,mnt1/acl/again,acl/again}/"$name"
+    done
+    setfacl -R -m u:38:r mnt1/acl/{lists,again} acl/again
+done
+
 # The copy of a read-only directory is read-only.
 chmod 555 mnt1/acl
 keelfs cp -r :/acl closed
