@@ -52,12 +52,6 @@ pub fn after_failure(matches: &ArgMatches) -> Option<String> {
     hint.unwrap_or(None)
 }
 
-/// The hint for one absolute path.
-pub async fn for_path(remote: &Remote, path: &TreePath) -> Option<String> {
-    let mounted = MountedPath::if_known(path.as_ref())?;
-    did_you_mean(remote, &[(path.clone(), mounted)]).await
-}
-
 /// The text of the hint. `None`: there is nothing to suggest.
 ///
 /// Each pair in `paths` is a path that the user gave, and where that path leads if it is read as a local one. A pair is

@@ -10,7 +10,7 @@
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
-use crate::client::TreePath;
+use crate::client::{Client, TreePath};
 use crate::fs::{FileKind, Ino, SNAPSHOTS_NAME};
 use crate::machine::console::{for_stderr, shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
@@ -169,6 +169,20 @@ pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> Ex
         warn(&format!("the symbolic link {path} leads to no file of the tree, and is not followed; name its target"));
     }
     Ok(real)
+}
+
+/// For a subcommand that accepts missing directories: fails if an absolute path begins with a mount point, unless the
+/// tree has the mount point's path too. `action` is the verb for the error.
+///
+/// The user means `/srv/shared/a` as a local path. But `mkdir --parents` would create `/srv/shared` in the tree, and
+/// `watch` would wait for it.
+pub async fn check_without_mount_point(tree: &Client, given: &GivenPath, action: &str) -> ExitResult {
+    let GivenPath::Tree(path) = given else { return Ok(()) };
+    let Some(as_local_path) = MountedPath::if_known(path.as_ref()) else { return Ok(()) };
+    match tree.metadata(&as_local_path.mount.entry.path).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(error.during(action, path).and("a path of the tree does not contain the mount point").into()),
+    }
 }
 
 /// For a move or a restore: fails if the user has named the source by a local path, and the target by an absolute path

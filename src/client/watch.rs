@@ -8,12 +8,12 @@ use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::view::view_error;
-use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
+use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SNAPSHOTS_NAME, SessionId};
 use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
 use crate::proxy::{Events, Failure, Gap, View};
 use bytes::Bytes;
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -104,6 +104,8 @@ pub struct Watcher {
 impl Client {
     /// Watch a path, which need not exist. Every change that begins after this call has returned is reported.
     ///
+    /// A path that can get no events is an error, such as one that leads through a symbolic link.
+    ///
     /// ```
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
     /// # fn main() { run(async |client| {
@@ -124,6 +126,7 @@ impl Client {
         if path.as_bytes().len() > PATH_BYTES_MAX {
             return Err(Error::new(ErrorKind::InvalidInput, format!("its path has more than {PATH_BYTES_MAX} bytes")));
         }
+        self.check_watchable(&path).await?;
         let wire_path = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
 
         // Find the entry after which the watcher begins, and the events that it returns before those of later entries.
@@ -142,6 +145,28 @@ impl Client {
             }
         };
         Ok(Watcher { client: self.clone(), path, wire_path, through, initial })
+    }
+
+    /// Fail unless a file is at this path, or can be created there.
+    async fn check_watchable(&self, path: &TreePath) -> Result {
+        let is_in_snapshot = path.as_ref().iter().any(|name| name.as_bytes() == SNAPSHOTS_NAME);
+        match self.find(path).await {
+            Ok(None) if is_in_snapshot => {
+                Err(Error::new(ErrorKind::InvalidInput, "snapshots have no events; watch the file's ordinary path"))
+            }
+            Ok(_) => Ok(()),
+            // The nodes follow no links, so a link in place of a directory gives this refusal too.
+            Err(Failure::Refused(Refusal::NotDirectory)) => {
+                let real = self.real_directory(path).await?;
+                let why = if real == *path {
+                    "a name above it is not a directory".into()
+                } else {
+                    format!("it leads through a symbolic link, and events do not follow links; watch {real}")
+                };
+                Err(Error::new(ErrorKind::NotADirectory, why))
+            }
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     /// Ask a node for the events that follow the entry `after`. With `None`, the answer has no events, and only tells

@@ -6,12 +6,12 @@
 
 use crate::cli::args::WatchArgs;
 use crate::cli::output::{self, Output};
-use crate::cli::{hints, resolve};
+use crate::cli::{paths, resolve};
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
+use crate::fs::FileKind;
 use crate::machine::console::{self, warn};
-use crate::machine::error::{Context, ExitResult};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::lock::supervisor::listen;
-use crate::machine::remote::Remote;
 use crate::text::printable;
 use rustix::process::Signal;
 use serde_json::json;
@@ -22,35 +22,68 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// A burst of changes ends after so long without events.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 /// A burst ends after this time even if events keep coming.
 const BURST_TIME: Duration = Duration::from_secs(2);
-/// How long [`warn_of_doubtful_path`] may delay the first events.
-const CHECK_TIME: Duration = Duration::from_secs(5);
+/// If failed runs have left more events than this, one `rescan` replaces them.
+const UNHANDLED_EVENTS_MAX: usize = 10_000;
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
-    let options = match args.since {
-        Some(index) => WatchOptions::new().since(index),
-        None if args.initial => WatchOptions::new().initial(),
-        None => WatchOptions::new(),
-    };
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let watch = async |tree: &Client| {
-        let watcher = tree.watch(path, options).await?;
-        // Looking up the path can hang if the cluster loses its majority now. The lookup is only for warnings, so give
-        // it up after a while, and go on to wait for events.
-        let _ = timeout(CHECK_TIME, warn_of_doubtful_path(remote, tree, path, args.since)).await;
+        let watcher = loop {
+            match begin(tree, &args, path).await {
+                // With `--since`, a later start misses no event.
+                Err(error) if error.exit == Exit::Unavailable && args.since.is_some() => {
+                    warn("no majority answers; waiting");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                begun => break begun?,
+            }
+        };
         match &args.exec {
             Some(command) => run_after_changes(tree, watcher, &args, path, command, output).await,
             None => print_events(watcher, output).await,
         }
     };
     remote.with_all_nodes(watch).await
+}
+
+/// Starts the watcher, or fails if the path can get no events.
+async fn begin(tree: &Client, args: &WatchArgs, path: &TreePath) -> ExitResult<Watcher> {
+    let options = match args.since {
+        Some(index) => WatchOptions::new().since(index),
+        None if args.initial => WatchOptions::new().initial(),
+        None => WatchOptions::new(),
+    };
+    let watcher = tree.watch(path, options).await?;
+    let kind = match tree.metadata(path).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        found => Some(found?.kind()),
+    };
+
+    let Some(kind) = kind else {
+        resolve::check_without_mount_point(tree, &args.path, "watch").await?;
+        // With `--since`, a missing path may still have events: those of its past, up to its removal.
+        if args.since.is_none() {
+            warn(&format!("{path} does not exist yet; waiting for it"));
+        }
+        return Ok(watcher);
+    };
+    // A link has events of its own, as when a deployment replaces it. But `link/` names only the link's target.
+    if kind == FileKind::Symlink {
+        if path.spelling().is_directory {
+            let real = paths::followed(tree, "watch", path).await?;
+            return Err(ExitError::failed(format!("cannot watch {path}/: events do not follow links; watch {real}")));
+        }
+        warn(&format!("watching the symbolic link {path}, and not its target"));
+    }
+    Ok(watcher)
 }
 
 /// Prints events until the reader of the output ends.
@@ -65,38 +98,6 @@ async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
         if !has_reader {
             return Ok(());
         }
-    }
-}
-
-/// Warns if the path may never get the events that the user expects, because it leads through a symbolic link or does
-/// not exist. That is no error, because a path that does not exist may be watched. `since` is the index in `--since`.
-async fn warn_of_doubtful_path(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
-    match tree.real_path(path).await {
-        Ok(real) if real != *path => warn(&format!(
-            "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
-        )),
-        // The path has a link that cannot be followed, such as one that leads out of the tree.
-        Err(error) if error.kind() == ErrorKind::WrongKind => warn(&format!("{path} gets no events of files: {error}")),
-        _ => warn_if_missing(remote, tree, path, since).await,
-    }
-}
-
-/// Warns if the cluster answers that the path does not exist.
-async fn warn_if_missing(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
-    let is_missing = tree.find(path).await == Ok(None);
-    if !is_missing {
-        return;
-    }
-
-    // If the user has given a local path in a mount by mistake, the hint names the same file's path in the tree.
-    if let Some(hint) = hints::for_path(remote, path).await {
-        warn(&format!("{path} does not exist: paths begin at the root of the tree, not of this machine; {hint}"));
-        return;
-    }
-
-    // With `--since`, a missing path may still have events: those of its past, up to its removal.
-    if since.is_none() {
-        warn(&format!("{path} does not exist yet; waiting for it"));
     }
 }
 
@@ -121,7 +122,7 @@ async fn next_events(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
 ///
 /// No events are read while the command runs: the nodes keep a history of recent events, from which the watcher
 /// continues. If that history no longer reaches back far enough, the command gets a `rescan` event instead, which says
-/// that anything may have changed.
+/// that anything may have changed. The events of a failed run are passed to the next run again.
 async fn run_after_changes(
     tree: &Client,
     mut watcher: Watcher,
@@ -143,18 +144,31 @@ async fn run_after_changes(
     // overlap with the command of a restarted `keelfs watch`.
     let mut terminated = listen(Signal::TERM)?;
     loop {
-        run_command(command, &lines(&events, output))?;
+        let status = run_in_shell(command, &lines(&events, output));
+        let status = status.context(|| format!("cannot run {}", command.display()))?;
+        if status.success() {
+            events.clear();
+        } else {
+            warn(&format!(
+                "{} has failed with {status}; it gets its events again after the next change",
+                command.display()
+            ));
+        }
+        if events.len() > UNHANDLED_EVENTS_MAX {
+            events = vec![rescan(&watcher, path)];
+        }
+
         let next_burst = tokio::select! {
             next_burst = burst(&mut watcher) => next_burst,
             _ = terminated.recv() => return Ok(()),
         };
-        events = match next_burst {
+        match next_burst {
             Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
                 watcher = tree.watch(path, WatchOptions::new()).await?;
-                vec![rescan(&watcher, path)]
+                events = vec![rescan(&watcher, path)];
             }
-            events => events?,
-        };
+            more => events.extend(more?),
+        }
     }
 }
 
@@ -166,15 +180,6 @@ async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
         events.extend(more?);
     }
     Ok(events)
-}
-
-/// Runs the command. Its failure is only a warning: it runs again after the next change.
-fn run_command(command: &OsStr, input: &[u8]) -> ExitResult {
-    let status = run_in_shell(command, input).context(|| format!("cannot run {}", command.display()))?;
-    if !status.success() {
-        warn(&format!("{} has failed with {status}", command.display()));
-    }
-    Ok(())
 }
 
 fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {

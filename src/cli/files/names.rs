@@ -11,7 +11,7 @@ use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::{paths, resolve};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
 use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::{Mount, MountedPath};
+use crate::machine::mounted_path::Mount;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
@@ -63,17 +63,9 @@ pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -
     confirm(output, path, "created")
 }
 
-/// `mkdir --parents`. An absolute path is always a path in the tree. But the user may mean a local path through a
-/// mount, such as `/srv/shared/a`, and would then silently get the directories `/srv` and `/srv/shared` in the tree. So
-/// a path that begins with a mount point is refused, unless the tree has the mount point's path already.
+/// `mkdir --parents`
 async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
-    let is_absolute = matches!(given, GivenPath::Tree(_));
-    if is_absolute && let Some(as_local_path) = MountedPath::if_known(path.as_ref()) {
-        let mount_point = &as_local_path.mount.entry.path;
-        if let Err(error) = client.metadata(mount_point).await {
-            return Err(error.during("create", path).and("a path of the tree does not contain the mount point").into());
-        }
-    }
+    resolve::check_without_mount_point(client, given, "create").await?;
     Ok(client.create_dir_all(path).await?)
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use keelfs::client::{ConnectOptions, ErrorKind, EventKind, WatchOptions};
+use keelfs::client::{ConnectOptions, ErrorKind, EventKind, Transaction, WatchOptions};
 
 /// A watcher that has begun. The path must exist.
 fn watch(cluster: &Cluster, name: &str, words: &str) -> Running {
@@ -134,4 +134,36 @@ fn a_command_runs_after_changes_but_never_twice_at_a_time() {
     watcher.signal(Signal::TERM);
     fs::write(cluster.outside("go"), "").expect("a file");
     assert_eq!((watcher.exit_code(), cluster.outside("running").exists()), (Some(0), false));
+}
+
+/// Holds [W1].
+#[tokio::test(flavor = "multi_thread")]
+async fn the_events_of_a_failed_command_come_again_or_become_a_rescan() {
+    let cluster = Cluster::start(1, []);
+    let client = ConnectOptions::new().nodes(&cluster.address(1)).timeout(PATIENCE).connect().await.expect("a client");
+    let script = include_str!("watch/failing.sh");
+    let watcher = Running::start(&cluster, "runs", command(&cluster, "watch / --exec").arg(script));
+    watcher.lines_until("rescan");
+    let run_for = async |path: &str, fails: bool| {
+        let broken = cluster.outside("broken");
+        if fails { fs::write(broken, "") } else { fs::remove_file(broken).or(Ok(())) }.expect("a switch");
+        client.create_dir(path).await.expect("a directory");
+        let mut lines = watcher.lines_until(path);
+        lines.retain(|line| !line.starts_with("failed"));
+        without_index(&lines)
+    };
+
+    run_for("/a", true).await;
+    run_for("/b", true).await;
+    run_for("/c", false).await;
+    assert_eq!(run_for("/d", false).await, ["rescan /", "create /a", "create /b", "create /c", "create /d"]);
+
+    // A command that keeps failing cannot fill the memory.
+    run_for("/e", true).await;
+    let writes = (0..128).fold(Transaction::new(), |all, name| all.write(format!("/e/{name}"), ""));
+    for _ in 0..80 {
+        client.commit(&writes).await.expect("a commit");
+    }
+    run_for("/f", true).await;
+    assert_eq!(run_for("/g", false).await[5], "rescan /");
 }

@@ -31,10 +31,15 @@ refused 'out of the tree' keelfs read /absolute
 ln -s loop mnt1/team/loop
 refused circle keelfs read /loop
 
-# `watch` suggests the right path, instead of a path through a link or a mount point.
-keelfs watch /current/new 2>link.log &
-pids+=($!)
-keelfs watch "$PWD/mnt1/team/live" 2>mount.log &
-pids+=($!)
-soon grep 'watch /live/new' link.log
-soon grep 'mean /live' mount.log
+# `watch` refuses a path that can get no events, and suggests the right one.
+watches() { timeout 300 keelfs watch "$@"; }
+refused 'watch /live/new' watches /current/new
+refused 'watch /live/cert' watches /current/cert --since 0
+refused 'watch /live' watches /current/
+refused 'out of the tree' watches /up/new
+refused 'mean /live' watches "$PWD/mnt1/team/live"
+refused 'not a directory' watches /archive/1/new
+refused 'no events' watches /.snapshots/s/live
+
+# A link itself has events.
+says /current head -n 1 <(keelfs watch /current --initial)

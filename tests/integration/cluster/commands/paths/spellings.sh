@@ -62,7 +62,7 @@ new|snapshot restore s /f --to @ --dry-run|printed /site/d/new
 END
     timeout 300 keelfs watch "$2." --initial >"$top/events" 2>&1 &
     soon grep -E $'\t/site/d/f$|did you mean /site/d\\?' "$top/events"
-    kill $!
+    if [[ $2 == "$top"/* ]]; then exits_with 4 wait $!; else kill $!; fi
     rm "$top/events"
 )
 

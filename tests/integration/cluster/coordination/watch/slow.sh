@@ -8,6 +8,3 @@ until [ -e go ]; do
 done
 rmdir running
 echo end
-
-# A failure of the command must not end the watcher.
-exit 1
