@@ -1,10 +1,10 @@
-//! Whether a thread looks up a name in order to create it.
+//! Which system call has caused a request, where the right reply depends on that.
 //!
-//! In each directory, a lookup of [`.snapshots`](crate::operations::snapshots) finds the directory's snapshots. But a
-//! program must also be able to create a real entry of that name, and the kernel permits `mkdir .snapshots` only if its
+//! For example, a lookup of [`.snapshots`](crate::operations::snapshots) finds the directory's snapshots. But a program
+//! must also be able to create a real entry of that name, and the kernel permits `mkdir .snapshots` only if its
 //! preceding lookup finds nothing. So the mount must answer that lookup differently from all others.
 //!
-//! A lookup request does not say what the caller intends. But `/proc` shows a thread's system call and its memory, if
+//! A request does not say what the caller intends. But `/proc` shows a thread's system call and its memory, if
 //! the mount has the right to trace the thread.
 
 use keelfs_base::limits::PATH_BYTES_MAX;
@@ -17,6 +17,36 @@ use std::time::Duration;
 /// `TRIES` times, with `PAUSE` in between.
 const TRIES: usize = 200;
 const PAUSE: Duration = Duration::from_micros(250);
+
+/// The number of `renameat`, which the crate libc lacks for this architecture.
+#[cfg(target_arch = "aarch64")]
+const SYS_RENAMEAT: libc::c_long = 38;
+/// The numbers of the calls in 32-bit programs for x86 and ARM. In a 64-bit program, they mean the same call, or one
+/// that causes no such request.
+const RENAMES_32: [libc::c_long; 5] = [38, 302, 329, 353, 382];
+const FTRUNCATES_32: [libc::c_long; 2] = [93, 194];
+
+/// Whether this thread is renaming, or `/proc` does not show what it does. Blocks while the thread is running.
+pub fn may_be_renaming(tid: u32) -> bool {
+    call_number(tid).is_none_or(|call| match call {
+        // The operations of io_uring all look alike.
+        libc::SYS_renameat2 | libc::SYS_io_uring_enter => true,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_rename | libc::SYS_renameat => true,
+        #[cfg(target_arch = "aarch64")]
+        SYS_RENAMEAT => true,
+        other => RENAMES_32.contains(&other),
+    })
+}
+
+/// Whether this thread is in `ftruncate`. `None`: `/proc` does not show its call. Blocks while the thread is running.
+pub fn is_truncating(tid: u32) -> Option<bool> {
+    call_number(tid).map(|call| call == libc::SYS_ftruncate || FTRUNCATES_32.contains(&call))
+}
+
+fn call_number(tid: u32) -> Option<libc::c_long> {
+    system_call(tid)?.split(' ').next()?.parse().ok()
+}
 
 /// The last name of the path that this thread is creating. `None`: the thread creates nothing, or `/proc` does not show
 /// its call. Blocks while the thread is running.
@@ -50,10 +80,6 @@ fn system_call(tid: u32) -> Option<String> {
 
 /// The address of the path that this system call creates. `None`: it creates nothing.
 fn address_of_new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
-    // The number of `renameat`, which the crate libc lacks for this architecture.
-    #[cfg(target_arch = "aarch64")]
-    const SYS_RENAMEAT: libc::c_long = 38;
-
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
     // The position of the new path among the call's arguments, counted from 0.
     let path_position = match call {

@@ -22,7 +22,7 @@
 //! | `rights` | its groups and capabilities |
 //! | `signals` | whether it is killed |
 //! | `threads` | whether it has run far enough in the kernel to have processed a reply |
-//! | `intent` | which name it is creating |
+//! | `intent` | which system call it is making |
 //! | `mounts` | the mounts in its namespace |
 //! | `replay` | whether it is the mount's helper process that raises inotify events for the changes of other mounts |
 

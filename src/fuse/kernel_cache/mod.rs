@@ -24,6 +24,7 @@ pub mod names;
 pub mod notifier;
 pub mod readers;
 pub mod refresher;
+pub mod rename_sources;
 pub mod times;
 
 use crate::mount::options::MountOptions;
@@ -38,6 +39,7 @@ use names::CachedNames;
 use notifier::Notifier;
 use parking_lot::Mutex;
 use refresher::Refresher;
+use rename_sources::RenameSources;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,6 +53,7 @@ pub struct KernelCache {
     /// The lookups whose permission the mount must check again. The kernel may discard the reply that brings a
     /// directory's new mode or owner, and then permits the lookup by the outdated values in its copy.
     rechecks: Mutex<Expiring<Search, ()>>,
+    rename_sources: RenameSources,
     notifier: Arc<Notifier>,
     refresher: Option<Refresher>,
 }
@@ -85,6 +88,7 @@ impl KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
             names: CachedNames::new().filter(|_| caches_names),
             rechecks: Mutex::default(),
+            rename_sources: RenameSources::default(),
             refresher: device.and_then(|device| Refresher::start(device).ok()),
             inodes,
             directory_nodes,
@@ -98,6 +102,10 @@ impl KernelCache {
 
     pub fn directory_nodes(&self) -> &DirectoryNodes {
         &self.directory_nodes
+    }
+
+    pub fn rename_sources(&self) -> &RenameSources {
+        &self.rename_sources
     }
 
     pub fn notifier(&self) -> &Arc<Notifier> {
@@ -127,7 +135,18 @@ impl KernelCache {
     /// directory's attributes. The mount replies only when the cluster has confirmed the name, or the name has expired.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
-        if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
+        let must_ask = has_doubted_names || self.rename_sources.expects_restart(ino);
+        if must_ask { Duration::ZERO } else { self.attributes.grant(ino, validity) }
+    }
+
+    /// A lookup in this directory is about to make a rename start again. Have the kernel ask for the directory's
+    /// attributes then, because that request is the only sign of the new start.
+    pub fn expect_restart(&self, directory: Ino, has_lease: bool) {
+        self.rename_sources.note_restart(directory);
+        // Without a lease, all grants have expired.
+        if has_lease {
+            self.attributes.invalidate(Some(&[Object::Inode(directory)]));
+        }
     }
 
     /// The `objects`, which are inodes and names, are about to change. Put the cached names among them in doubt, and

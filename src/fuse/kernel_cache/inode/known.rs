@@ -12,7 +12,7 @@
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;
-use keelfs_fs::{Attributes, FileKind, LogIndex, Timestamp};
+use keelfs_fs::{Attributes, FileKind, Location, LogIndex, Timestamp};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -126,6 +126,8 @@ pub(super) struct NameUse {
     pub(super) last_lookup: Option<u64>,
     /// When the inode was last renamed, or found under another name.
     pub(super) moved: Option<Instant>,
+    /// A name under which any thread may have found the inode, and when the kernel last got that name.
+    pub(super) shared: Option<Box<(Location, Instant)>>,
 }
 
 /// The attributes on which the kernel bases its own decisions, such as permission checks and `SEEK_END`.

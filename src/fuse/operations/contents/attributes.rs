@@ -37,6 +37,9 @@ impl Call {
         };
         let found = self.attributes(ino).await?;
 
+        if found.kind == FileKind::Directory {
+            self.mounted.kernel.rename_sources().note_search(self.tid);
+        }
         if handle.is_some() {
             self.lower_size_if_shrunk(ino, &found).await?;
         }

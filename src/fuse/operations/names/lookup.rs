@@ -11,6 +11,7 @@
 use super::entry::Entry;
 use crate::abi::translate;
 use crate::files::alias::{SNAPSHOTS, is_alias};
+use crate::kernel_cache::rename_sources::Source;
 use crate::operations::call::{Call, typed};
 use fuser::Errno;
 use keelfs_fs::{Answer, Attributes, FileKind, Ino, Location, Query};
@@ -37,6 +38,8 @@ impl Call {
     /// Look up any name other than `.` and `..`. The result is that of [`Call::lookup`].
     async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
         let name = at.name.clone();
+        // Read this before any wait, during which the record could expire.
+        let previous = self.mounted.kernel.rename_sources().of(self.tid);
         // The kernel has checked the caller's right to search the directory, but perhaps by outdated permissions.
         self.check_lookup(at.parent).await?;
 
@@ -56,7 +59,11 @@ impl Call {
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
         match self.lookup_and_prefetch(parent, &query).await {
-            Ok(answer) => self.found_entry(at, typed(answer)?, query).await.map(Some),
+            Ok(answer) => {
+                let found = typed(answer)?;
+                self.check_not_source(&at, &found, previous).await?;
+                self.found_entry(at, found, query).await.map(Some)
+            }
             Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
                 Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some)
             }
@@ -75,7 +82,8 @@ impl Call {
             self.mounted.files.recent_names().note_directory(found.ino, &at);
         }
         let entry = self.entry(found).await?;
-        let may_cache_name = self.try_grant_name(at, &found).await;
+        let may_cache_name = self.try_grant_name(at.clone(), &found).await;
+        self.note_possible_source(Source { ino: found.ino, at }, may_cache_name);
 
         // The kernel's cache time for the name begins only when the calling thread runs again, and processes this
         // reply. So the mount needs proof that the thread has run. `/proc` usually gives that proof, but may not if the

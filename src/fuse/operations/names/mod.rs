@@ -14,7 +14,7 @@
 //!   state lacks is looked up linearizably.
 //!
 //! [`remove`] and [`rename`] keep these invariants. [`lookup`], [`make`] and [`open`] return an inode to the kernel, as
-//! an [`Entry`].
+//! an [`Entry`]. [`same_inode`] and [`condition`] keep a move that has lost a race from seeming to succeed.
 
 mod entry;
 mod lookup;
@@ -22,6 +22,7 @@ mod make;
 mod open;
 mod remove;
 mod rename;
+mod same_inode;
 
 pub use entry::Entry;
 pub use open::{Created, Opened};

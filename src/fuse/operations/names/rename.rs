@@ -155,7 +155,10 @@ impl Call {
     fn record_move(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
         // For a while after a move, the kernel may not cache the inode's name.
-        self.inodes().with(ino, |inode| inode.note_move());
+        self.inodes().with(ino, |inode| {
+            inode.note_move();
+            inode.move_shared_name(to);
+        });
         // The mount removes a draft of `keelfs update --rename` at its close, unless the draft has been renamed.
         self.mounted.files.drafts().note_rename(ino);
         // Some files of databases are recognized by their names, and a program may open the new name without a lookup.
