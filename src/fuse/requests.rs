@@ -28,6 +28,7 @@ use super::abi::translate::{self, CreateMode};
 use super::adapter::{Adapter, NO_DATA};
 use super::callers::UNKNOWN_THREAD;
 use super::files::alias::is_alias;
+use super::files::failed_writes::Writer;
 use super::kernel_cache::directory_nodes::Route;
 use super::mount::origin::Origin;
 use super::operations::call::Call;
@@ -35,7 +36,7 @@ use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::{Removal, RenameNodes};
 use super::replay::answers;
-use super::respond::{DirectoryReply, EntryReply, LookupReply, Respond, SetattrReply, XattrReply};
+use super::respond::{DirectoryReply, EntryReply, LookupReply, Respond, SetattrReply, WriteReply, XattrReply};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -469,7 +470,8 @@ impl Filesystem for Adapter {
         if is_write_back {
             self.run_write_back(request, reply, work)
         } else {
-            self.run(request, data.len(), reply, work)
+            let writer = Writer { tid: request.pid(), handle: handle.0 };
+            self.run(request, data.len(), WriteReply { reply, writer }, work)
         }
     }
 
@@ -613,6 +615,7 @@ impl Filesystem for Adapter {
             let ino = call.ino_to_change(inode).await?;
             call.set_xattr(ino, &name, value, flags).await?;
             call.note_xattr_set(ino, &name);
+            call.note_if_new_condition(ino, &name);
             Ok(())
         });
     }

@@ -10,6 +10,7 @@
 //! | `overlay` | recent writes, which the write-back of a mapped page must not undo |
 //! | `closes` | the reports of files that were closed after a change |
 //! | `drafts` | the new files of `keelfs update --rename` that wait for their rename |
+//! | `failed_renames` `failed_writes` | failures that a program or the kernel may follow up with a harmful call |
 //! | `prefetch` | when a directory is read ahead |
 //! | `recent_names` | where inodes were just seen |
 //! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
@@ -17,6 +18,8 @@
 pub mod alias;
 mod closes;
 mod drafts;
+mod failed_renames;
+pub mod failed_writes;
 pub mod handles;
 pub mod overlay;
 pub mod prefetch;
@@ -26,6 +29,8 @@ pub mod staged;
 use crate::kernel_cache::inodes::KernelInodes;
 use closes::Closes;
 use drafts::Drafts;
+use failed_renames::FailedRenames;
+use failed_writes::FailedWrites;
 use handles::Handles;
 use keelfs_proxy::Proxy;
 use overlay::Overlay;
@@ -48,6 +53,8 @@ pub struct Files {
     write_back_bytes: Semaphore,
     closes: Closes,
     drafts: Drafts,
+    failed_renames: FailedRenames,
+    failed_writes: FailedWrites,
     prefetch: Prefetch,
     recent_names: RecentNames,
     staged: Arc<Staged>,
@@ -62,6 +69,8 @@ impl Files {
             write_back_bytes: Semaphore::new(WRITE_BACK_BYTES_MAX),
             closes: Closes::start(proxy.clone(), runtime),
             drafts: Drafts::default(),
+            failed_renames: FailedRenames::default(),
+            failed_writes: FailedWrites::default(),
             prefetch: Prefetch::default(),
             recent_names: RecentNames::default(),
             staged: Staged::start(runtime),
@@ -82,6 +91,14 @@ impl Files {
 
     pub fn drafts(&self) -> &Drafts {
         &self.drafts
+    }
+
+    pub fn failed_renames(&self) -> &FailedRenames {
+        &self.failed_renames
+    }
+
+    pub fn failed_writes(&self) -> &FailedWrites {
+        &self.failed_writes
     }
 
     pub fn prefetch(&self) -> &Prefetch {

@@ -12,4 +12,4 @@ mod open;
 mod replies;
 
 pub use entries::{EntryReply, LookupReply};
-pub use replies::{DirectoryReply, Respond, SetattrReply, XattrReply, log_of_killed_caller};
+pub use replies::{DirectoryReply, Respond, SetattrReply, WriteReply, XattrReply, log_of_killed_caller};

@@ -7,6 +7,7 @@
 //! and records it as a *grant*. The grant tells the mount to invalidate the kernel's copy before the attributes change.
 
 use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use crate::files::failed_writes::Writer;
 use crate::mounted::Mounted;
 use crate::operations::contents::Reported;
 use crate::operations::names::{Created, Opened};
@@ -139,6 +140,23 @@ impl Respond for SetattrReply {
             Ok(attributes) => self.0.attr(&Duration::ZERO, &file_attr(&attributes)),
             Err(errno) => self.0.error(errno),
         }
+    }
+}
+
+/// The reply to a program's write. A failure is recorded, whatever its cause, to recognize the truncation that the
+/// kernel may send next.
+pub struct WriteReply {
+    pub reply: ReplyWrite,
+    pub writer: Writer,
+}
+
+impl Respond for WriteReply {
+    type With = u32;
+    fn respond(self, outcome: Result<u32, Errno>, mounted: &Mounted) {
+        if outcome.is_err() {
+            mounted.files.failed_writes().insert(self.writer);
+        }
+        self.reply.respond(outcome, mounted);
     }
 }
 

@@ -166,6 +166,11 @@ impl KernelInode {
         self.size.resizes > 0 || self.replies.resizing.until(caller).is_some_and(|until| until > self.now)
     }
 
+    /// Whether the copy may have this size.
+    pub fn may_have_size(&self, size: u64) -> bool {
+        (self.size.lower_bound..=self.size.upper_bound).contains(&size)
+    }
+
     /// Record that this thread gets the reply to a truncation. The reply is unconditional, so it sets the size in the
     /// copy, and the kernel then discards all other replies in flight.
     pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {

@@ -83,6 +83,11 @@ impl Call {
         changes: AttributeChanges,
     ) -> Result<Attributes, Errno> {
         let size = changes.size;
+        if let (Some(handle), Some(size)) = (handle, size)
+            && self.may_undo_write(ino, handle, size).await
+        {
+            return self.skip_truncation(ino, size).await;
+        }
         // If the caller sets the modification time, write dirty pages back first, or their write-back would set it
         // again. This is skipped for a truncation, during which the kernel writes no pages back.
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {

@@ -20,7 +20,7 @@
 //! | `read`, `lseek` | [`read`], [`seek`] |
 //! | `write`, `fsync` | [`mod@write`], and [`write_back`] for the pages of mappings |
 //! | `fallocate`, `copy_file_range` | [`allocate`], [`copy`] |
-//! | `stat`, `chmod`, `truncate` | [`attributes`] |
+//! | `stat`, `chmod`, `truncate` | [`attributes`], and [`undo`] for a truncation after a failed write |
 //! | `statfs` | [`capacity`] |
 //!
 //! [`handle`] and [`position`] define the arguments that these requests share.
@@ -33,6 +33,7 @@ mod handle;
 mod position;
 mod read;
 mod seek;
+mod undo;
 mod write;
 mod write_back;
 

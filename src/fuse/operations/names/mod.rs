@@ -16,6 +16,7 @@
 //! [`remove`] and [`rename`] keep these invariants. [`lookup`], [`make`] and [`open`] return an inode to the kernel, as
 //! an [`Entry`]. [`same_inode`] and [`condition`] keep a move that has lost a race from seeming to succeed.
 
+mod condition;
 mod entry;
 mod lookup;
 mod make;

@@ -40,6 +40,7 @@ impl Call {
     /// Open an inode whose permissions the kernel has checked. If another client has changed them, the kernel may have
     /// used the old ones, so the mount checks them again.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        self.check_not_copying(ino, flags).await?;
         let opened = self.open(ino, flags).await?;
         // Recording the attributes reveals whether the permissions have changed. Only then are they checked again.
         self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));

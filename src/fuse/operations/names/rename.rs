@@ -54,10 +54,29 @@ impl Call {
         options: RenameOptions,
         nodes: RenameNodes,
     ) -> Result<(), Errno> {
+        let mut source = None;
+        let renamed = self.rename_until_unraced(from, to, options, nodes, &mut source).await;
+        // Whatever the error is, the program may now copy the file instead (see `condition`).
+        if let (Err(_), Some(source)) = (renamed, source) {
+            self.mounted.files.failed_renames().insert(source);
+        }
+        renamed
+    }
+
+    /// `source` gets the inode at the old name, as soon as that is known.
+    async fn rename_until_unraced(
+        &self,
+        from: Location,
+        to: Location,
+        options: RenameOptions,
+        nodes: RenameNodes,
+        source: &mut Option<Ino>,
+    ) -> Result<(), Errno> {
         let mut freshness = Freshness::Nearest;
         loop {
             // Find the inodes at both names, and check that the caller may remove them.
             let moved = self.find(&from, freshness).await?;
+            *source = Some(moved.ino);
             let target = self.find_target(&to, options, freshness).await?;
             self.check_remove(from.parent, &moved).await?;
             if let Target::Replaced(found) | Target::Exchanged(found) = &target {
