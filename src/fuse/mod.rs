@@ -29,9 +29,9 @@
 //!   and the kernel makes sure before each `read` that it has current attributes.
 //!
 //! Mappings, executed programs, and on most kernels `sendfile`, always use the page cache, and are an exception to V1.
-//! They show the changes of other mounts only as of the last open or request for attributes. The mount does not drop
-//! these pages when another mount writes: to drop pages, the kernel waits for those that are being read, so the other
-//! mount's write would wait for the programs here. [`files::overlay`] describes what else mappings cost.
+//! They show the change of another mount after the next open or request for attributes, or else about a second later.
+//! The change itself does not wait for that: to drop pages, the kernel waits for those that are being read, so the
+//! other mount's write would wait for the programs here. [`files::overlay`] describes what else mappings cost.
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.21.
 

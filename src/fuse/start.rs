@@ -175,11 +175,12 @@ impl Unserved {
         self.requests = None;
 
         // Start the background work: raise inotify events, fetch the answers that `df` gets if the majority is lost,
-        // and ask the kernel to forget unused inodes.
+        // drop outdated pages, and ask the kernel to forget unused inodes.
         if let Some(follower) = follower {
             mounted.runtime.spawn(follower.run(mount.ended()));
         }
         mounted.runtime.spawn(mounted.clone().prepare_for_outage());
+        mounted.runtime.spawn(mounted.clone().keep_pages_current(mount.ended()));
         operations::forget::start(mounted, notifier, mount.ended()).map_err(failed)?;
         Ok(mount)
     }
@@ -231,6 +232,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     // proxy's cache must also be invalidated in the kernel's.
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
+        proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
     }
 
     // A node may ask the mounts for their open files. The mount owns the proxy, so a strong reference to the mount in
@@ -243,7 +245,6 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     // locks the directory, and the second unmounts file systems (docs/kernel.md). So another client's change of such a
     // name must wait until the name has expired in the kernel.
     if let Some(names) = mounted.kernel.names().cloned() {
-        proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
 

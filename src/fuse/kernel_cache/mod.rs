@@ -168,6 +168,11 @@ impl KernelCache {
             let parents = names.prepare_change_by_other(objects);
             self.attributes.invalidate(Some(&parents));
         }
+        for object in objects.unwrap_or_default() {
+            if let Object::Inode(ino) = object {
+                self.inodes.with(*ino, |inode| inode.note_change_by_other());
+            }
+        }
     }
 
     /// Record that the mount must check the permission for this thread's next lookup in the directory. The record

@@ -31,6 +31,11 @@ impl Overlay {
         self.state.lock().inodes.get(&ino).is_some_and(|inode| inode.has_pages)
     }
 
+    /// All files for which [`Overlay::has_pages`] holds.
+    pub fn files_with_pages(&self) -> Vec<Ino> {
+        self.state.lock().inodes.iter().filter(|(_, inode)| inode.has_pages).map(|(ino, _)| *ino).collect()
+    }
+
     /// The change with this version has truncated this range, or made a hole of it. Forget older writes there, so that
     /// no write-back restores their bytes.
     pub fn cleared(&self, ino: Ino, range: Range<u64>, version: LogIndex) {

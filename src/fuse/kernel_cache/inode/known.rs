@@ -73,6 +73,9 @@ pub struct Pages {
     /// The replies in flight to requests that have made a hole. After such a reply, the kernel fills the hole's range
     /// of the cached pages with zeros, whatever they contain by then.
     pub(super) clearing: Unprocessed,
+    /// Another client may have changed the file since the mount last dropped its pages in the background. This mount's
+    /// own writes outdate the pages' version too, but the kernel applies those to the pages itself.
+    pub(super) is_changed_by_other: bool,
 }
 
 /// Whether the kernel may *cache* the attributes: use its copy without a request.

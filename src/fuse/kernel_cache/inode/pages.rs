@@ -8,7 +8,7 @@
 use super::known::{KernelInode, Update};
 use super::replies::Caller;
 use crate::kernel_cache::times::{CLEAR_TIME, LATE_TIME};
-use keelfs_fs::LogIndex;
+use keelfs_fs::{Attributes, LogIndex};
 
 /// Older than any real version of a file, so pages with this version count as outdated until they are dropped.
 const OUTDATED_VERSION: LogIndex = LogIndex(0);
@@ -64,6 +64,33 @@ impl KernelInode {
             discards: false,
             extend_to: None,
         })
+    }
+
+    pub fn note_change_by_other(&mut self) {
+        // Without a page read so far, the first one will get the change.
+        self.pages.is_changed_by_other |= self.pages.last_read.is_some();
+    }
+
+    /// Record the attributes that a check in the background has `found`. Returns whether another client may have
+    /// changed the file. The mount records the versions of its own writes, so a newer version is another client's.
+    pub fn note_check(&mut self, found: &Attributes) -> bool {
+        self.pages.is_changed_by_other |= found.version > self.newest.version;
+        self.note_attributes(found);
+        self.pages.is_changed_by_other
+    }
+
+    /// Record and return the notifications that bring such a change to the pages and the size, without a reply. A
+    /// smaller size needs no notification: the next page read is short, which lowers the size.
+    pub fn begin_background_update(&mut self, caller: Caller) -> Option<Update> {
+        let drops_pages = self.has_outdated_pages();
+        let has_work = drops_pages || self.may_seem_shorter();
+        if !has_work || self.would_lose_growth(caller) {
+            return None;
+        }
+        let update = self.update_to_newest(drops_pages, self.replies.outdated.overlaps(caller));
+        self.note_update(update, caller);
+        self.pages.is_changed_by_other = false;
+        Some(update)
     }
 
     /// The notification that must precede the reply to a change that raises the kernel's size to `size`.

@@ -59,12 +59,7 @@ impl KernelInode {
         // the 100, and then discard the reply with the 200. So a notification must make it discard the older reply.
         let must_discard_older = has_grown && self.replies.outdated.overlaps(caller);
         let drops_pages = self.has_outdated_pages();
-        let update = Update {
-            drop_from: drops_pages.then_some(0),
-            awaits_readers: drops_pages,
-            discards: must_discard_older,
-            extend_to: Some(self.newest_size()),
-        };
+        let update = self.update_to_newest(drops_pages, must_discard_older);
 
         // Always raise the size for a `stat` during a *resize*, a truncation or allocation that may extend the file.
         // The kernel then discards all other replies, and `stat` shows at most the size in the copy. `has_grown` is no
@@ -95,8 +90,18 @@ impl KernelInode {
         if self.prefers_reply(caller, purpose) { None } else { Some(update) }
     }
 
+    /// The notifications that raise the size to the newest one.
+    pub(super) fn update_to_newest(&self, drops_pages: bool, discards: bool) -> Update {
+        Update {
+            drop_from: drops_pages.then_some(0),
+            awaits_readers: drops_pages,
+            discards,
+            extend_to: Some(self.newest_size()),
+        }
+    }
+
     /// Whether the kernel may have a smaller size than the newest one.
-    fn may_seem_shorter(&self) -> bool {
+    pub(super) fn may_seem_shorter(&self) -> bool {
         self.size.lower_bound < self.newest_size()
     }
 

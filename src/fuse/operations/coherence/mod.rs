@@ -26,12 +26,14 @@
 //! | [`changes`] | this mount writes to a file, or removes one of its links |
 //! | [`unconditional`] | this mount changes attributes, and the kernel will accept the reply however old it is |
 //! | [`pages`] | a read of pages reaches the end of the file, or pages must be written back |
+//! | [`background`] | another client has changed a file with pages, and the kernel sends no request |
 //!
 //! The kernel does not say when a thread has processed its reply, so the waits for that assume that it takes at most
 //! [`PROCESS_TIME`](crate::kernel_cache::times::PROCESS_TIME). If a thread is slower, the copy may keep an old mode or
 //! owner. So after these have changed, the mount [repeats the kernel's permission checks](super::permissions).
 //! docs/kernel.md has the facts with their sources, and `kernel_cache/inode/tests` searches a model of them.
 
+mod background;
 mod changes;
 mod pages;
 mod reply;

@@ -57,7 +57,11 @@ impl Call {
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
             match self.overwrite_once(at, &pages).await {
-                Ok(()) => return Ok(()),
+                Ok(written) => {
+                    // The check of pages in the background must not take the new version for another client's.
+                    self.inodes().with(at.ino, |inode| inode.note_attributes(&written));
+                    return Ok(());
+                }
                 Err(error) if is_transient(&error) && !self.is_past_deadline() => {}
                 Err(PagesError::SessionEnded) => return Err(NOT_APPLIED),
                 Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, CallKind::Change)),
@@ -68,21 +72,22 @@ impl Call {
 
     /// One try to write pages back, without extending the file. The kernel cuts pages at the size that it knows, but
     /// another mount may have truncated the file since.
-    async fn overwrite_once(&self, at: Position, pages: &Bytes) -> Result<(), PagesError> {
+    async fn overwrite_once(&self, at: Position, pages: &Bytes) -> Result<Attributes, PagesError> {
         let Position { ino, offset } = at;
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
         let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
             // Nodes of earlier releases lack `Overwrite`.
             Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
-            written => return written.map(drop),
+            written => return Ok(ask::typed(written?)?),
         }
 
         // Instead, ask for the size, and write only the bytes within it. A truncation can still come in between.
         let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
         let bytes_within = size.saturating_sub(offset).min(pages.len() as u64);
         let within = pages.slice(..bytes_within as usize);
-        submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
+        let written = submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await?;
+        Ok(ask::typed(written)?)
     }
 
     /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
