@@ -1,7 +1,6 @@
 //! Tokens that are moved between directories by rename. Each is always in exactly one place: the history of its moves
 //! and lookups must be linearizable, and at the end it must be in one directory.
 //!
-//! The renames use NOREPLACE. With plain renames, two mounts that make the same move at the same time may both succeed.
 //! Holds [A8].
 
 use super::EPOCHS;
@@ -46,8 +45,9 @@ pub fn run(worker: &mut Worker) {
             });
         } else {
             let target = root.join(name(token, to));
+            let flags = if worker.rng.bool() { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
             worker.call(Call::Move { token, from, to }, || {
-                match renameat_with(CWD, &path, CWD, &target, RenameFlags::NOREPLACE) {
+                match renameat_with(CWD, &path, CWD, &target, flags) {
                     Ok(()) => Ok(Answer::Done),
                     // It is not at its old place, or is already at the new one.
                     Err(Errno::NOENT | Errno::EXIST) => Ok(Answer::Refused),

@@ -5,6 +5,7 @@ pub mod coherence;
 pub mod contention;
 pub mod inodes;
 pub mod locks;
+pub mod lost_races;
 pub mod programs;
 pub mod quotas;
 pub mod temporary;

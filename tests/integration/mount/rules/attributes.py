@@ -3,8 +3,9 @@
 import itertools
 import os
 import time
+from contextlib import suppress
 
-from kernel import STRANGER
+from kernel import HIDDEN_THREAD, STRANGER
 from scene import LATE_TIME, PROCESS_TIME, SETTLE_TIME, has_passed, play, until
 
 # A slow round proves nothing about a short time.
@@ -209,3 +210,41 @@ def an_open_with_old_permissions_is_refused(scene, kernel):
     except PermissionError:
         return
     raise AssertionError("the file is open")
+
+
+@play
+def a_hidden_thread_cuts_nothing_off_after_a_failed_write(scene, kernel):
+    """Only a truncation to the kernel's own size can be the kernel's."""
+    handle = kernel.open(scene.file)
+
+    def truncate_after_failed_write(size):
+        with suppress(OSError):
+            kernel.write(scene.file, handle, 1 << 62, HIDDEN_THREAD)
+        with suppress(OSError):
+            kernel.reply(kernel.send_truncate(scene.file, size, HIDDEN_THREAD, handle))
+        return scene.path.read_text()
+
+    append(scene)
+    assert truncate_after_failed_write(4) == "textmore"
+    assert truncate_after_failed_write(2) == "te"
+
+
+@play
+def only_the_writes_of_others_drop_pages_in_the_background(scene, kernel):
+    """The checks of `control` show that those of `file` have run too."""
+    control = kernel.lookup(scene.top, "control").node
+    control_handle, handle = kernel.open(control), kernel.open(scene.file)
+
+    def await_check():
+        kernel.read_page(control, control_handle)
+        with (scene.there / "control").open("a") as file:
+            file.write("more")
+        until(lambda: "drop pages" in kernel.take_notifications(control))
+
+    kernel.read_page(scene.file, handle)
+    kernel.write(scene.file, handle)
+    await_check()
+    await_check()
+    assert "drop pages" not in kernel.take_notifications(scene.file)
+    append(scene)
+    until(lambda: "drop pages" in kernel.take_notifications(scene.file))

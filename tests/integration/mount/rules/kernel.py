@@ -16,11 +16,13 @@ STRANGER = 1234
 CAPABILITY = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override", "--securebits=+no_setuid_fixup"]
 AS_STRANGER = ["setpriv", f"--reuid={STRANGER}", *CAPABILITY]
 ROOT = 1
+# No thread has this id, so /proc does not show its system call.
+HIDDEN_THREAD = 1 << 23
 LOOKUP, GETATTR, SETATTR, RMDIR, RENAME = 1, 3, 4, 11, 12
 OPEN, READ, WRITE, GETXATTR, LISTXATTR, INIT = 14, 15, 16, 22, 23, 26
 FALLOCATE = 43
 NOTIFY_INVAL_INODE, NOTIFY_STORE = 2, 4
-FATTR_SIZE, FATTR_ATIME = 1 << 3, 1 << 4
+FATTR_SIZE, FATTR_ATIME, FATTR_FH = 1 << 3, 1 << 4, 1 << 6
 FOPEN_DIRECT_IO = 1 << 0
 LOCKS_AND_ACLS = 1 << 1 | 1 << 10 | 1 << 20
 
@@ -122,8 +124,9 @@ class Kernel:
     def set_access_time(self, node, thread=None):
         self.call(SETATTR, node, struct.pack("I84x", FATTR_ATIME), thread)
 
-    def send_truncate(self, node, size, thread=None):
-        return self.send(SETATTR, node, struct.pack("I12xQ64x", FATTR_SIZE, size), thread)
+    def send_truncate(self, node, size, thread=None, handle=0):
+        fields = FATTR_SIZE | (FATTR_FH if handle else 0)
+        return self.send(SETATTR, node, struct.pack("I4x2Q64x", fields, handle, size), thread)
 
     def send_fallocate(self, node, handle, size, thread=None):
         return self.send(FALLOCATE, node, struct.pack("3Q8x", handle, 0, size), thread)
@@ -137,8 +140,8 @@ class Kernel:
     def read_page(self, node, handle, thread=None):
         self.call(READ, node, struct.pack("2QI20x", handle, 0, 4096), thread)
 
-    def write(self, node, handle, offset=0):
-        self.call(WRITE, node, struct.pack("2QI20x", handle, offset, 1) + b"x")
+    def write(self, node, handle, offset=0, thread=None):
+        self.call(WRITE, node, struct.pack("2QI20x", handle, offset, 1) + b"x", thread)
 
     def read_acl(self, node):
         self.call(GETXATTR, node, struct.pack("I4x", 4096) + names("system.posix_acl_access"))

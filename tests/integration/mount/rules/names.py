@@ -1,8 +1,10 @@
 """The rules for cached names. Each scene names its rules as docs/kernel.md does."""
 
+import errno
 import os
+import time
 
-from kernel import LOOKUP, RMDIR, STRANGER, names
+from kernel import HIDDEN_THREAD, LOOKUP, RMDIR, ROOT, STRANGER, names
 from scene import LATE_TIME, has_passed, play, until
 
 
@@ -102,8 +104,8 @@ def a_name_keeps_its_time_in_a_rename(scene, kernel):
 def a_moved_directory_waits_for_its_old_name(scene, kernel):
     """WaitBeforeMove"""
     begun = cache_and_stall(scene)
-    scene.directory.rename(scene.there / "new")
-    scene.expect_wait(kernel.send(LOOKUP, scene.top, names("new")), begun)
+    scene.directory.rename(scene.there.parent / "new")
+    scene.expect_wait(kernel.send(LOOKUP, ROOT, names("new")), begun)
 
 
 @play
@@ -145,3 +147,32 @@ def one_of_several_threads_must_ask_again(scene, kernel):
         for name in ("file", "missing"):
             cache(scene, name)
             assert kernel.lookup(scene.top, name, thread).name_time == 0
+
+
+def is_restarted(kernel, parent, name, thread):
+    try:
+        kernel.lookup(parent, name, thread)
+    except OSError as error:
+        return error.errno == errno.ESTALE
+    return False
+
+
+@play
+def a_rename_whose_source_has_moved_starts_again(scene, kernel):
+    """Until the new start, which asks for the parent's attributes, each lookup of the target fails."""
+    until(lambda: kernel.getattr(scene.top))
+    kernel.lookup(scene.top, "file", HIDDEN_THREAD)
+    scene.path.rename(scene.there / "new")
+    begun = time.monotonic()
+    assert is_restarted(kernel, scene.top, "new", HIDDEN_THREAD)
+    assert is_restarted(kernel, scene.top, "new", HIDDEN_THREAD)
+    assert kernel.getattr(scene.top, HIDDEN_THREAD) == 0 or has_passed(LATE_TIME, begun)
+    assert not is_restarted(kernel, scene.top, "new", HIDDEN_THREAD)
+
+
+@play
+def a_cached_name_may_be_the_source_of_a_rename(scene, kernel):
+    """A thread that has not looked the source up may have used the cached name."""
+    begun, _ = cache(scene, "file")
+    scene.path.rename(scene.there / "new")
+    assert is_restarted(kernel, scene.top, "new", HIDDEN_THREAD) or has_passed(LATE_TIME, begun)
