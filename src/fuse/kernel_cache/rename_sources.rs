@@ -1,4 +1,4 @@
-//! Remembers each thread's last lookup, which may have found the source of a rename that the thread is making.
+//! Remembers each thread's last lookups, which may have found the source of a rename that the thread is making.
 //!
 //! [`operations::names`](crate::operations::names) uses this to make the kernel start such a rename again.
 
@@ -18,20 +18,43 @@ pub struct Source {
     pub at: Location,
 }
 
+/// What a thread has found at the last two names that it has looked up.
+#[derive(Clone)]
+pub struct Lookups {
+    last: Source,
+    earlier: Option<Source>,
+}
+
+impl Lookups {
+    /// The name at which the thread has found this inode, just before it turned to the name `at`.
+    pub fn name_of(self, ino: Ino, at: &Location) -> Option<Location> {
+        // The kernel looks a target up twice if it had another file there. The first lookup may have found a third.
+        let is_repeated = self.last.at == *at && self.last.ino != ino;
+        let source = if is_repeated { self.earlier? } else { self.last };
+        (source.ino == ino).then_some(source.at)
+    }
+}
+
 #[derive(Default)]
 pub struct RenameSources {
-    by_thread: Mutex<Expiring<u32, Source>>,
+    by_thread: Mutex<Expiring<u32, Lookups>>,
     /// The directories of the lookups that have made a rename start again.
     restarted_in: Mutex<Expiring<Ino, ()>>,
 }
 
 impl RenameSources {
-    pub fn of(&self, tid: u32) -> Option<Source> {
+    pub fn of(&self, tid: u32) -> Option<Lookups> {
         self.by_thread.lock().get(&tid).cloned()
     }
 
     pub fn note(&self, tid: u32, source: Source) {
-        self.by_thread.lock().insert(tid, source, Instant::now() + SOURCE_TIME);
+        let mut by_thread = self.by_thread.lock();
+        let earlier = match by_thread.remove(&tid) {
+            Some(lookups) if lookups.last.at == source.at => lookups.earlier,
+            Some(lookups) => Some(lookups.last),
+            None => None,
+        };
+        by_thread.insert(tid, Lookups { last: source, earlier }, Instant::now() + SOURCE_TIME);
     }
 
     /// The thread resolves a path, which a rename never does between the lookups of its source and its target.

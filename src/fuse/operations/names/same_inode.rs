@@ -12,7 +12,7 @@
 //! succeeds at its second try.
 
 use crate::callers::{UNKNOWN_THREAD, intent};
-use crate::kernel_cache::rename_sources::Source;
+use crate::kernel_cache::rename_sources::{Lookups, Source};
 use crate::operations::call::Call;
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Location};
@@ -29,15 +29,15 @@ impl Call {
     }
 
     /// `ESTALE` if the caller may be renaming the inode that it has `found`, from a name that the inode has lost.
-    /// `previous`: the result of the caller's previous lookup.
+    /// `previous`: the caller's previous lookups.
     pub(super) async fn check_not_source(
         &self,
         at: &Location,
         found: &Attributes,
-        previous: Option<Source>,
+        previous: Option<Lookups>,
     ) -> Result<(), Errno> {
         let ino = found.ino;
-        let looked_up = previous.filter(|source| source.ino == ino).map(|source| source.at);
+        let looked_up = previous.and_then(|lookups| lookups.name_of(ino, at));
         let shared = || self.inodes().and_then(ino, |inode| inode.shared_name(self.caller()));
         let Some(from) = looked_up.or_else(shared).filter(|from| from != at) else { return Ok(()) };
 

@@ -161,7 +161,10 @@ def is_restarted(kernel, parent, name, thread):
 def a_rename_whose_source_has_moved_starts_again(scene, kernel):
     """Until the new start, which asks for the parent's attributes, each lookup of the target fails."""
     until(lambda: kernel.getattr(scene.top))
+    (scene.there / "new").touch()
     kernel.lookup(scene.top, "file", HIDDEN_THREAD)
+    # The kernel repeats this lookup if it had another file there.
+    kernel.lookup(scene.top, "new", HIDDEN_THREAD)
     scene.path.rename(scene.there / "new")
     begun = time.monotonic()
     assert is_restarted(kernel, scene.top, "new", HIDDEN_THREAD)
