@@ -23,7 +23,7 @@ impl Log {
     }
 
     pub fn named_note(&self, name: &str) -> Option<Bytes> {
-        self.read_sidecar(name)
+        self.read_sidecar(name).unwrap_or(None)
     }
 
     pub fn write_named_note(&self, name: &str, content: &[u8], durable: bool) -> io::Result<()> {

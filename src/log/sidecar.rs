@@ -9,7 +9,7 @@
 
 use super::Log;
 use bytes::Bytes;
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice};
 
 const CLOCK: &str = "clock";
 /// Small enough that the whole file fits in one sector, which a disk writes completely or not at all.
@@ -18,9 +18,9 @@ const CONTENT_BYTES_MAX: usize = 256;
 const HEAD_BYTES: usize = 8;
 
 impl Log {
-    /// Read the sidecar file `clock`.
+    /// Read the sidecar file `clock`. `None` if the file is missing or damaged.
     pub fn read_clock_file(&self) -> Option<Bytes> {
-        self.read_sidecar(CLOCK)
+        self.read_sidecar(CLOCK).unwrap_or(None)
     }
 
     /// Overwrite the sidecar file `clock`.
@@ -28,18 +28,18 @@ impl Log {
         self.write_sidecar(CLOCK, content, durable)
     }
 
-    /// The content of a sidecar file. `None` if the file is missing or damaged.
-    pub fn read_sidecar(&self, name: &str) -> Option<Bytes> {
-        let file = self.shared.disk.open(name).ok()?;
-        let file_bytes = file.length().ok()?.min((HEAD_BYTES + CONTENT_BYTES_MAX) as u64);
+    /// The content of a sidecar file. `None` if the file is missing, and an error if it is damaged.
+    pub fn read_sidecar(&self, name: &str) -> io::Result<Option<Bytes>> {
+        let file = match self.shared.disk.open(name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let file_bytes = file.length()?.min((HEAD_BYTES + CONTENT_BYTES_MAX) as u64);
         let mut bytes = vec![0; file_bytes as usize];
-        file.read_at(0, &mut bytes).ok()?;
-
-        // A write does not truncate the file, so the content may be followed by the rest of an earlier, longer one.
-        let (length, rest) = bytes.split_first_chunk::<4>()?;
-        let (crc, rest) = rest.split_first_chunk::<4>()?;
-        let content = rest.get(..u32::from_le_bytes(*length) as usize)?;
-        (checksum(*length, content) == *crc).then(|| Bytes::copy_from_slice(content))
+        file.read_at(0, &mut bytes)?;
+        let content =
+            verified_content(&bytes).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it is damaged"))?;
+        Ok(Some(Bytes::copy_from_slice(content)))
     }
 
     /// Create or overwrite a sidecar file. Unless `durable` is set, the previous content may be back after a power
@@ -70,6 +70,15 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// `None`: the file with these bytes is damaged.
+fn verified_content(bytes: &[u8]) -> Option<&[u8]> {
+    // A write does not truncate the file, so the content may be followed by the rest of an earlier, longer one.
+    let (length, rest) = bytes.split_first_chunk::<4>()?;
+    let (crc, rest) = rest.split_first_chunk::<4>()?;
+    let content = rest.get(..u32::from_le_bytes(*length) as usize)?;
+    (checksum(*length, content) == *crc).then_some(content)
 }
 
 fn checksum(length: [u8; 4], content: &[u8]) -> [u8; 4] {

@@ -6,7 +6,8 @@
 //! file `lost` beside the log, a *sidecar file*. After each start, the node reads it and reports the lost bodies, until
 //! no file refers to them.
 
-use crate::base::blocking::{blocking, io_error};
+use super::scrub_progress;
+use crate::base::blocking::io_error;
 use keelfs_base::codec;
 use keelfs_fs::{LogIndex, State};
 use keelfs_log::Log;
@@ -37,12 +38,17 @@ pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
     log.write_sidecar(LOST_FILE, &codec::encode(LOST_FILE, &range).map_err(io_error)?, durable)
 }
 
-/// The recorded range. `None`: no bodies are lost, or the file cannot be read.
+/// The recorded range. `None`: no bodies are lost.
+///
+/// Only a recovery that has lost bodies creates the file. So if it is unreadable, the range is the whole log, and one
+/// body counts as lost until a search has shown otherwise.
 pub async fn load(log: &Log) -> Option<LostRange> {
-    let log = log.clone();
-    let Ok(Some(bytes)) = blocking(move || Ok(log.read_sidecar(LOST_FILE))).await else { return None };
-    match codec::decode::<Option<LostRange>>(LOST_FILE, &bytes) {
-        Ok(Some(range)) => Some(range),
-        Ok(None) | Err(_) => None,
-    }
+    scrub_progress::load(log, LOST_FILE).await.unwrap_or_else(|error| {
+        tracing::warn!("cannot read the file {LOST_FILE} of the log: {error}; searching all files for missing data");
+        Some(LostRange { within: LogIndex(0)..=last_index(log), count: 1 })
+    })
+}
+
+pub fn last_index(log: &Log) -> LogIndex {
+    LogIndex(log.state().last.map_or(0, |last| last.index))
 }

@@ -5,7 +5,7 @@
 //! begin again at each start. And a restart must not end the warning about damage that is not repaired.
 //!
 //! So the progress and the damage are each saved in a *sidecar file*, a small file beside the log's segments. Both
-//! files are only hints: they are not synced, and a file that is missing or unreadable counts as empty.
+//! files are only hints: they are not synced, and a pass from the beginning finds again what they said.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -13,6 +13,7 @@ use keelfs_fs::LogIndex;
 use keelfs_log::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::io;
 
 const PROGRESS_FILE: &str = "scrub";
 const DAMAGE_FILE: &str = "damage";
@@ -31,8 +32,9 @@ pub struct ScrubProgress {
 }
 
 impl ScrubProgress {
+    /// If the file is unreadable, the next pass starts at the beginning.
     pub async fn load(log: &Log) -> ScrubProgress {
-        load(log, PROGRESS_FILE).await
+        load(log, PROGRESS_FILE).await.unwrap_or_default()
     }
 
     /// A failure is only logged, because its only effect is that the next start verifies some data again.
@@ -42,7 +44,7 @@ impl ScrubProgress {
 }
 
 /// The indexes of the damaged bodies that [`save_damage`] has saved.
-pub async fn load_damage(log: &Log) -> Vec<LogIndex> {
+pub async fn load_damage(log: &Log) -> io::Result<Vec<LogIndex>> {
     load(log, DAMAGE_FILE).await
 }
 
@@ -52,10 +54,13 @@ pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
     save(log, DAMAGE_FILE, entries).await;
 }
 
-async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> T {
+/// The value in a sidecar file, or the default if the file is missing.
+pub(super) async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> io::Result<T> {
     let log = log.clone();
-    let bytes = blocking(move || Ok(log.read_sidecar(name))).await.unwrap_or_default();
-    bytes.and_then(|bytes| codec::decode(name, &bytes).ok()).unwrap_or_default()
+    match blocking(move || log.read_sidecar(name)).await? {
+        Some(bytes) => codec::decode(name, &bytes).map_err(io_error),
+        None => Ok(T::default()),
+    }
 }
 
 async fn save(log: &Log, name: &'static str, value: impl Serialize + Send + 'static) {

@@ -319,6 +319,14 @@ async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replace
     let replica = cluster.replica(1);
     until("the damage is known again", || replica.status().scrub.damaged == 1).await;
     assert_eq!(replica.status().scrub.findings[0].files, ["/lost"]);
+    drop(replica);
+
+    // An unreadable list is not an empty one.
+    std::fs::write(cluster.log_of(1).join("damage"), "nonsense").unwrap();
+    cluster.tuning.scrub_bytes_per_second = 0;
+    cluster.restart(1).await;
+    let replica = cluster.replica(1);
+    until("the damage is found again", || replica.status().scrub.damaged == 1).await;
     cluster.put("lost", noise(2, 3000)).await;
     assert_eq!(replica.status().scrub.damaged, 0);
 }
@@ -338,11 +346,11 @@ async fn a_scrub_keeps_the_saved_damage_that_the_start_has_not_verified_yet() {
     // The node verifies the intact body in the background. The first pass after that saves the list without this body.
     let log = cluster.replica(1).parts.log.clone();
     let deadline = Instant::now() + PATIENCE;
-    while load_damage(&log).await.contains(&intact) {
+    while load_damage(&log).await.unwrap().contains(&intact) {
         assert!(Instant::now() < deadline, "an intact body stays in the list");
         assert_eq!(cluster.scrub(1, true).await.damaged, 1);
     }
-    assert_eq!(load_damage(&log).await, [damaged, unapplied]);
+    assert_eq!(load_damage(&log).await.unwrap(), [damaged, unapplied]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,8 +24,10 @@ impl ScrubHandle {
         let Some(range) = lost::load(&parts.log).await else { return Ok(()) };
         // Until the search is done, the status shows only the recorded count.
         *self.lost.lock() = LostBodies { count: range.count, findings: Vec::new() };
-        // Only a state that has applied all entries of the range tells which files need their bodies.
-        parts.published.watch().wait_for(|applied| applied >= range.within.end()).await.map_err(io_error)?;
+        // Only a state that has applied all entries of the range tells which files need their bodies. A leader
+        // may remove the last entries, if they were never committed.
+        let end = || lost::last_index(&parts.log).min(*range.within.end());
+        parts.published.watch().wait_for(|applied| *applied >= end()).await.map_err(io_error)?;
         let log = parts.log.clone();
         let state = parts.published.state();
         let mut bodies = blocking(move || Ok(lost::find(&log, &state, range.within))).await?;

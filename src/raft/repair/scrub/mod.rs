@@ -31,6 +31,7 @@ use futures_util::TryFutureExt;
 use handle::PassRequest;
 use keelfs_fs::LogIndex;
 use pass::{Pass, PassKind};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc};
@@ -47,19 +48,25 @@ const REQUESTS_MAX: usize = 4;
 /// rate of 0, there is no daily pass.
 ///
 /// `saved_damage` lists the bodies that were known to be damaged before this start. The handle must have that list from
-/// its beginning, because a pass or a failed read overwrites the list on disk.
-pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64, saved_damage: Vec<LogIndex>) -> ScrubHandle {
+/// its beginning, because a pass or a failed read overwrites the list on disk. If the list is unreadable, a pass at
+/// full speed finds the damage again.
+pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64, saved_damage: io::Result<Vec<LogIndex>>) -> ScrubHandle {
     let (requests, queue) = mpsc::channel(REQUESTS_MAX);
     let handle = ScrubHandle {
         status: Arc::default(),
         known: Arc::default(),
-        unverified: Arc::new(Mutex::new(saved_damage.into_iter().collect())),
+        unverified: Arc::new(Mutex::new(saved_damage.iter().flatten().copied().collect())),
         unrepaired: Arc::default(),
         lost: Arc::default(),
         progress: Arc::default(),
         last_request: Arc::default(),
         requests,
     };
+    if let Err(error) = saved_damage {
+        tracing::warn!("cannot read the list of the known damage: {error}; verifying all data now");
+        let repair = true;
+        handle.request_pass(repair);
+    }
     let stop = parts.stop.clone();
     let shared = handle.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {

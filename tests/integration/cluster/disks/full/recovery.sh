@@ -35,6 +35,14 @@ done
 
 served recovered --data cluster/node-1
 soon says 'not repaired: 1, in /' keelfs status
+
+# The same after the record of the loss was damaged.
+kill $!
+wait $!
+printf '\377' | dd of=cluster/node-1/log/lost bs=1 seek=9 conv=notrunc
+served recovered --data cluster/node-1
+soon says 'searching all files for missing data' cat recovered.log
+soon says 'not repaired: 1, in /' keelfs status
 no_match healthy said
 exits_with 75 keelfs check
 exits_with 75 keelfs check --repair
