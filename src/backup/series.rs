@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! keelfs-backups                                  marks the directory
+//! keelfs-plan.toml                                says how many archives stay
 //! 000001-2026-12-31T030000Z-full.tar.zst          a full backup begins a chain
 //! 000002-2027-01-01T030000Z-changes.tar.zst       each increment continues the archive before it
 //! ```

@@ -1,14 +1,23 @@
-//! The settings of the nightly backup of one machine, and the rule for when a backup is overdue.
+//! The settings of the nightly backup, and the rule for when a backup is overdue.
+//!
+//! The settings decide which archives are deleted, so they are stored with the archives. They then outlast a machine,
+//! and are the same on all machines that use the directory.
 
+use super::super::series::failed;
+use crate::client::Result;
+use crate::durable;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+
+const PLAN_FILE: &str = "keelfs-plan.toml";
 
 /// The clocks of two machines may differ by so much.
 pub const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 
 /// The flags of `keelfs nightly on`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// Where the archives are.
     pub directory: PathBuf,
@@ -20,8 +29,45 @@ pub struct Plan {
     pub every_seconds: u64,
 }
 
+/// The content of [`PLAN_FILE`]. It lacks the directory, which machines may mount at different paths.
+#[derive(Serialize, Deserialize)]
+struct StoredPlan {
+    keep: u32,
+    increments: u32,
+    every_seconds: u64,
+}
+
 impl Plan {
     pub(crate) const INCREMENTS_MAX: u32 = 500;
+
+    /// The plan for flags that were never given.
+    pub(crate) fn default_for(directory: &Path) -> Plan {
+        Plan { directory: directory.into(), keep: 4, increments: 6, every_seconds: 24 * 3600 }
+    }
+
+    /// The plan that is stored in a directory of backups. `None`: the directory is new, or only releases up to 0.11.0
+    /// have used it.
+    pub(crate) fn stored_in(directory: &Path) -> Result<Option<Plan>> {
+        let file = directory.join(PLAN_FILE);
+        let bytes = match std::fs::read(&file) {
+            Err(why) if why.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|why| failed("read", &file, &why))?,
+        };
+        let damaged = "it is damaged; write it again with `keelfs nightly on DIR --keep COUNT`";
+        let StoredPlan { keep, increments, every_seconds } =
+            toml::from_slice(&bytes).map_err(|_| failed("use", &file, &damaged))?;
+        Ok(Some(Plan { directory: directory.into(), keep, increments, every_seconds }))
+    }
+
+    /// Store this plan in its directory.
+    pub(crate) fn store(&self) -> Result {
+        let file = self.directory.join(PLAN_FILE);
+        let Plan { keep, increments, every_seconds, .. } = *self;
+        let values = toml::to_string(&StoredPlan { keep, increments, every_seconds });
+        let values = values.map_err(|why| failed("write", &file, &why))?;
+        let text = format!("# Written by `keelfs nightly`.\n{values}");
+        durable::replace(&file, text.as_bytes(), 0o644).map_err(|why| failed("write", &file, &why))
+    }
 
     /// These settings, but with the most incremental backups that a chain may have. A run whose full backup has failed
     /// uses them to continue the newest chain instead.

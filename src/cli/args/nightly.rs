@@ -11,7 +11,8 @@ use std::time::Duration;
 pub enum NightlyCommand {
     /// Let this machine back up all files each night
     #[command(
-        after_help = "Run it as root on several machines, with the same directory: then one of them makes the backup.\n\n\
+        after_help = "Run it as root on several machines, with the same directory: then one of them makes the backup.\n\
+        The flags are stored in the directory, and hold for all these machines. An omitted flag keeps its value.\n\n\
         Example:\n  keelfs nightly on /mnt/nas/keelfs"
     )]
     On(NightlyArgs),
@@ -32,14 +33,16 @@ pub struct NightlyArgs {
     /// Where the archives go, such as a directory on a mount of another machine. It must exist
     pub directory: PathBuf,
     /// How many intact full backups stay, each with its incremental backups. More stay if some were made early
-    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
-    pub keep: u32,
-    /// How many incremental backups follow a full backup
-    #[arg(long, value_name = "COUNT", default_value_t = 6, value_parser = value_parser!(u32).range(..=i64::from(Plan::INCREMENTS_MAX)))]
-    pub increments: u32,
-    /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer`
-    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = values::duration)]
-    pub every: Duration,
+    /// [at first: 4]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=10_000))]
+    pub keep: Option<u32>,
+    /// How many incremental backups follow a full backup [at first: 6]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(..=i64::from(Plan::INCREMENTS_MAX)))]
+    pub increments: Option<u32>,
+    /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer` [at first:
+    /// 1d]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub every: Option<Duration>,
 }
 
 #[derive(Debug, Args)]

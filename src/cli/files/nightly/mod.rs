@@ -1,8 +1,8 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of
 //! systemd.
 //!
-//! `keelfs nightly on DIR` saves the [`Plan`] (where the backups go, how often, and how many stay) in this machine's
-//! [`settings`], and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
+//! `keelfs nightly on DIR` saves the [`Plan`] (where the backups go, how often, and how many stay) in that directory
+//! and in this machine's [`settings`], and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
 //!
 //! The archives in the directory, a [`Series`], are the only list of the backups. Several machines may have the same
 //! directory: a run holds a lock in the cluster, so only one of them makes the backup. The cluster also keeps a
@@ -47,7 +47,8 @@ pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {
     }
 }
 
-async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs, output: Output) -> ExitResult {
+async fn turn_on(args: NightlyArgs, output: Output) -> ExitResult {
+    let directory = &args.directory;
     let what = format!("cannot keep backups in {}", directory.display());
     let refused = |why: &str| Err(ExitError::failed(format!("{what}: {why}")));
     if !directory.is_dir() {
@@ -78,9 +79,9 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     let series = Series::open(&directory)?;
     nightly::check_cluster(&series, cluster)?;
 
-    let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
     // Unreadable settings count as none, because they are replaced now.
     let former = settings::load().unwrap_or(None);
+    let plan = store_plan(&args, &series, former.as_ref())?;
     settings::save(&plan)?;
     warn_of_surplus(&plan, former, &series);
     // Store the plan's directory and interval in the cluster's record of this machine. The record's other fields stay.
@@ -103,9 +104,39 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     })
 }
 
-/// Warns if the new plan would delete existing archives, its *surplus*, or has a lower `--keep` than the former plan.
-/// That is easily overlooked: an omitted flag gets its default, not its former value. The default may keep less than
-/// this machine did before, or than other machines do that use the same directory.
+/// Applies the given flags to the directory's plan, and stores the result there. `former` is this machine's plan so
+/// far.
+fn store_plan(args: &NightlyArgs, series: &Series, former: Option<&Plan>) -> ExitResult<Plan> {
+    let directory = &series.directory;
+    let stored = match Plan::stored_in(directory) {
+        // This is how the user replaces a damaged plan.
+        Err(_) if args.keep.is_some() => None,
+        stored => stored?,
+    };
+    let known = stored.as_ref().or(former.filter(|former| former.directory == *directory));
+    if known.is_none() && args.keep.is_none() && !series.archives.is_empty() {
+        return Err(ExitError::failed(format!(
+            "cannot keep backups in {}: it has {} full backups, but does not say how many should stay; give --keep",
+            directory.display(),
+            series.chains().len()
+        )));
+    }
+
+    let base = known.cloned().unwrap_or_else(|| Plan::default_for(directory));
+    let plan = Plan {
+        directory: directory.clone(),
+        keep: args.keep.unwrap_or(base.keep),
+        increments: args.increments.unwrap_or(base.increments),
+        every_seconds: args.every.map_or(base.every_seconds, |every| every.as_secs().max(1)),
+    };
+    if stored.as_ref() != Some(&plan) {
+        plan.store()?;
+    }
+    Ok(plan)
+}
+
+/// Warns if the new plan would delete existing archives, its *surplus*, or has a lower `--keep` than this machine's
+/// former plan, which may be for another directory.
 fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
     let surplus = plan.surplus_archives(series);
     if surplus > 0 {

@@ -7,7 +7,7 @@
 //! For example, two machines share a directory, and their timers start at once. The second machine waits for the lock.
 //! With `--if-due` it then finds the recent archive of the first, and makes none of its own.
 //!
-//! The [`Plan`] has this machine's settings, and the [`Series`] lists the archives in the directory. The outcome of a
+//! The [`Plan`] has the settings, and the [`Series`] lists the archives in the directory. The outcome of a
 //! run is stored twice: in a local file for `keelfs doctor` ([`LastRun`]), and in the cluster's record of this machine
 //! for `keelfs status` ([`report`]).
 
@@ -47,13 +47,13 @@ struct RunOutcome {
 }
 
 pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
-    let Some(plan) = settings::load()? else {
+    let Some(mut plan) = settings::load()? else {
         return Err(ExitError::failed(
             "the nightly backup is off on this machine: turn it on with `keelfs nightly on DIR`",
         ));
     };
     let mut last_run = LastRun::load();
-    let done = with_lock(args, &plan, &mut last_run).await;
+    let done = with_lock(args, &mut plan, &mut last_run).await;
 
     // Record the outcome on this machine, and a failure in the cluster too, before any error is returned.
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
@@ -76,8 +76,9 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     })
 }
 
-/// Makes the backup while this machine holds the lock.
-async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RunOutcome> {
+/// Makes the backup while this machine holds the lock. `plan` is that of this machine, and gives way to that of the
+/// directory.
+async fn with_lock(args: &NightlyRunArgs, plan: &mut Plan, last_run: &mut LastRun) -> ExitResult<RunOutcome> {
     // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting. If
     // the directory cannot be opened, its file system may not be mounted, so mount that and try again.
     if Series::open(&plan.directory).is_err() {
@@ -88,7 +89,10 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
     let work = async |tree: &Client| {
         // The lock for backups is that of the root directory, which needs no file, and so no space in the cluster.
         let lock = tree.lock_root(LOCK_WAIT).await?;
-        let done = LockedRun { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
+        let done = match adopt_stored_plan(plan) {
+            Ok(()) => LockedRun { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await,
+            Err(error) => Err(error),
+        };
         lock.unlock().await;
         // If this closure fails while the cluster's disks are full, its caller adds advice about the cluster's space.
         // That would mislead if the backup directory is full, so the run's error is passed inside `Ok`.
@@ -96,6 +100,15 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
     };
     // A run takes long. `with_all_nodes` gives it a client that knows all members, and so can change to another node.
     remote.with_all_nodes(work).await?
+}
+
+/// Replaces this machine's plan with that of its directory. A directory without a plan gets that of this machine.
+fn adopt_stored_plan(plan: &mut Plan) -> ExitResult {
+    match Plan::stored_in(&plan.directory)? {
+        Some(stored) => *plan = stored,
+        None => plan.store()?,
+    }
+    Ok(())
 }
 
 /// A run that holds the lock.

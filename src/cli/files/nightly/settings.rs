@@ -2,8 +2,8 @@
 //! of the backup, which `keelfs doctor` reports.
 //!
 //! The settings are a [`Plan`], which names the backup directory, and says how often backups are made and how many
-//! stay. The [`Series`] lists the archives in that directory. A *chain* is a full backup and the incremental backups
-//! that continue it.
+//! stay. If that directory has a plan of its own, its values hold. The [`Series`] lists the archives in that directory.
+//! A *chain* is a full backup and the incremental backups that continue it.
 
 use crate::backup::nightly::{Plan, is_on_time};
 use crate::backup::series::{Series, start_of};
@@ -58,7 +58,10 @@ pub fn load() -> ExitResult<Option<Plan>> {
 
 pub fn save(plan: &Plan) -> ExitResult {
     let what = || format!("cannot write {SETTINGS}");
-    let text = format!("# Written by `keelfs nightly on`.\n{}", toml::to_string(plan).context(what)?);
+    let text = format!(
+        "# Written by `keelfs nightly on`. The plan in the directory overrides these values.\n{}",
+        toml::to_string(plan).context(what)?
+    );
     durable::replace(Path::new(SETTINGS), text.as_bytes(), 0o644).context(what)
 }
 
@@ -73,9 +76,13 @@ pub fn remove() -> ExitResult {
 }
 
 impl LastRun {
-    /// If the file is missing or unreadable, the result says that this machine has made no backup.
+    /// If the file is missing, this machine has made no backup. If it is unreadable, the last run counts as failed.
     pub fn load() -> LastRun {
-        fs::read(LAST_RUN).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+        let loaded = fs::read(LAST_RUN).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        loaded.unwrap_or_else(|why| {
+            let failure = (why.kind() != ErrorKind::NotFound).then(|| format!("cannot read {LAST_RUN}: {why}"));
+            LastRun { archive: None, failure }
+        })
     }
 
     pub fn save(&self) -> ExitResult {
@@ -144,6 +151,7 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
     }
 
     let series = Series::open(&plan.directory)?;
+    let plan = Plan::stored_in(&plan.directory)?.unwrap_or(plan);
     let directory = shell_word(&plan.directory);
     if series.has_gap() {
         return bad(format!("the newest chain in {directory} lacks an archive"), NEW_CHAIN);

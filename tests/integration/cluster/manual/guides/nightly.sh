@@ -135,6 +135,25 @@ has_archives '1-full 2-changes 3-changes 4-changes 5-full 7-changes 8-full 9-ful
 spread_over_days
 says 'the oldest 6 of the 8 archives' ssh keel1 keelfs nightly on $backups --keep 2 --increments 0
 
+# A reinstalled machine takes omitted flags from the directory. Without an intact plan there, it does not guess.
+ssh keel1 keelfs nightly on $backups --keep 52
+rm keel2/etc/keelfs/nightly.toml
+ssh keel2 keelfs nightly on $backups
+is 'keep = 52 increments = 0' on_one_line grep -E '^(keep|increments)' keel2/etc/keelfs/nightly.toml
+echo nonsense >nas/keelfs/keelfs-plan.toml
+refused 'it is damaged' ssh keel1 keelfs nightly run
+refused 'it is damaged' ssh keel1 keelfs nightly on $backups
+rm nas/keelfs/keelfs-plan.toml keel2/etc/keelfs/nightly.toml
+refused 'give --keep' ssh keel2 keelfs nightly on $backups
+
+# A run gives such a directory the plan of its machine. That plan then holds for a machine that has had another one.
+ssh keel2 keelfs nightly on $backups --keep 1 --increments 0
+rm nas/keelfs/keelfs-plan.toml
+ssh keel1 keelfs nightly run
+ssh keel2 keelfs nightly run
+has_archives '1-full 2-changes 3-changes 4-changes 5-full 7-changes 8-full 9-full 10-full 11-full'
+rm nas/keelfs/00001[01]-*
+
 # The damaged chain does not push out the intact one before it.
 ssh keel1 keelfs nightly on $backups --keep 4 --increments 0
 says 'does not count' ssh keel1 keelfs nightly run --full
@@ -163,7 +182,7 @@ soon status_says keel3 'on keel2, no nightly backup was reported in time'
 grep 'needs attention' said
 ssh keel3 keelfs nightly off --machine keel2
 refused 'knows no nightly backup of keel2' ssh keel3 keelfs nightly off --machine keel2
-ssh keel1 keelfs nightly on $backups --keep 2 --increments 1
+ssh keel1 keelfs nightly on $backups --every 1d
 soon status_is_silent keel3
 
 # A directory that is not mounted, or full, costs no backup.
