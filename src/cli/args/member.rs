@@ -167,7 +167,7 @@ pub struct ReplaceArgs {
     /// Make the new node store all data, although the old node is a witness
     #[arg(long, conflicts_with = "witness")]
     pub no_witness: bool,
-    /// Do not ask for confirmation if the old node still responds
+    /// Replace the old node without asking, even if it still responds
     #[arg(long)]
     pub yes: bool,
     /// A label, shown by `keelfs member list`

@@ -27,7 +27,7 @@ pub fn replace_node(context: &mut Context, place: u64, old: u64, before: &BTreeM
     wipe(context, place)?;
     let (number, data) = (old.to_string(), context.cluster.data(place).display().to_string());
     let others = context.cluster.addresses_but(place);
-    context.cluster.keelfs(&["member", "replace", &number, "--data", &data, "--node", &others])?;
+    context.cluster.keelfs(&["member", "replace", &number, "--data", &data, "--node", &others, "--yes"])?;
     context.cluster.start_node(place)?;
     wait_for_replacement(context, place, before)
 }

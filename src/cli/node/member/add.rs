@@ -7,7 +7,6 @@ use crate::cli::args::{AddArgs, OneMemberArgs, ReplaceArgs};
 use crate::cli::find;
 use crate::cli::node::join::show_new_node;
 use crate::cli::output::{Output, confirm};
-use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::node::changes::{change_members, find_member, no_member};
 use crate::machine::node::join::{NewRole, add_member, check_new_address, new_node};
@@ -52,8 +51,8 @@ pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
         match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
             Some(true) => {}
             Some(false) => return Err(ExitError::failed(format!("node {old} was not replaced"))),
-            // There is no terminal to ask. Go on, because scripts replace running nodes to move them to new machines.
-            None => warn(&format!("node {old} is running and responds; it is replaced anyway")),
+            // There is no terminal to ask.
+            None => return Err(ExitError::usage(format!("node {old} is running and responds: confirm with --yes"))),
         }
     }
 

@@ -51,8 +51,10 @@ fn a_removal_prints_how_many_more_nodes_may_fail() {
         cluster.keelfs(&[arguments, &["--dir", directory.to_str().expect("a path")]].concat()).expect_success()
     };
     let (data, address) = (cluster.outside("n5"), cluster.address(5));
-    let replaced = ask(&["member", "replace", "3", "--address", &address, "--data", data.to_str().expect("a path")]);
-    assert!(replaced.stderr.contains("node 3 is running and responds"), "{}", replaced.stderr);
+    let replace = ["member", "replace", "3", "--address", &address, "--data", data.to_str().expect("a path")];
+    let unasked = cluster.keelfs(&[&replace[..], &["--dir", directory.to_str().expect("a path")]].concat());
+    assert!(!unasked.succeeded() && unasked.stderr.contains("responds: confirm with --yes"), "{}", unasked.stderr);
+    ask(&[&replace[..], &["--yes"]].concat());
     cluster.kill(&[4]);
     wait_for("the leader to notice that node 4 is down", || {
         let members = ask(&["member", "list", "--json"]).stdout;

@@ -171,7 +171,7 @@ fn every_first_node_is_replaced_and_the_mount_goes_on() {
         for (old, new) in [(3, 4), (2, 5), (1, 6)] {
             let (data, address) = (format!("n{new}"), cluster.address(new));
             let arguments =
-                ["member", "replace", &old.to_string(), "--data", &cluster.path(&data), "--address", &address];
+                ["member", "replace", &old.to_string(), "--data", &cluster.path(&data), "--address", &address, "--yes"];
             let done = cluster.ask_all(&arguments).expect_success();
             println!("{}", done.stdout.trim());
             started.push(cluster.serve(&data, &[]));
@@ -303,7 +303,7 @@ fn who_missed_a_change_of_members_votes_with_those_of_now() {
     let write = |name: &str| fs::write(cluster.at(1).join(name), name).expect("a write");
     cluster.kill(&[3]);
     let (data, address) = (cluster.path("n4"), cluster.address(4));
-    cluster.ask_all(&["member", "replace", "1", "--data", &data, "--address", &address]).expect_success();
+    cluster.ask_all(&["member", "replace", "1", "--data", &data, "--address", &address, "--yes"]).expect_success();
     let _four = cluster.serve("n4", &[]);
     cluster.wait_for_voters(&[2, 3, 4]);
     write("without node 3");
@@ -347,7 +347,7 @@ fn strangers_and_doubles_are_refused_and_harm_nobody() {
     let data = data.to_str().expect("a path");
     let before = cluster.members().len();
     refused(cluster.ask(&["join", "--data", data, "--address", &cluster.address(4)]), &["it holds node 1"]);
-    refused(cluster.ask(&["member", "replace", "3", "--data", data]), &["it holds node 1"]);
+    refused(cluster.ask(&["member", "replace", "3", "--data", data, "--yes"]), &["it holds node 1"]);
     assert_eq!(cluster.members().len(), before, "a refused command added a member");
     write("during the second process");
     cluster.expect_agreement();

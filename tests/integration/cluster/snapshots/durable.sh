@@ -37,7 +37,7 @@ snapshot_is_intact
 
 # A second node replaces the first.
 first=$(keelfs status --json | grep -oP '"pid": \K\d+')
-keelfs member replace 1 --data second --address "$NODE2"
+keelfs member replace 1 --data second --address "$NODE2" --yes
 served second --data second
 second=$!
 export KEELFS_NODES=$NODE2
