@@ -298,11 +298,6 @@ const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));
 
 /// How often a node that is short of space writes a Raft snapshot, which it may need to reclaim deleted data.
 pub const FULL_RAFT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
-/// The disks must be full for so long before the leader deletes scheduled snapshots of the tree to free space.
-pub const FULL_RECLAIM_TIME: Duration = Duration::from_secs(40);
-
-// The nodes can reclaim deleted data before the leader deletes a snapshot of the tree.
-const _: () = assert!(ns(FULL_RAFT_SNAPSHOT_INTERVAL) < ns(FULL_RECLAIM_TIME));
 
 // Earlier names, kept for programs that use the library.
 #[doc(hidden)]

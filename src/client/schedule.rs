@@ -18,7 +18,7 @@ pub struct Schedule {
     pub every: Duration,
     /// How many of its newest snapshots are kept. The cluster deletes older ones.
     pub keep: u32,
-    /// Why the schedule could not take its latest snapshot, or why the cluster has since deleted snapshots of it early.
+    /// Why the schedule could not take its latest snapshot.
     pub failure: Option<String>,
 }
 

@@ -29,14 +29,6 @@ impl State {
         self.fill_verdict(command, are_disks_full)
     }
 
-    pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
-        self.deletion_for_full_disks()
-    }
-
-    pub fn relief_for_disks_with(&self, lengths: &dyn Fn(LogIndex) -> Option<u32>) -> Option<SnapshotCommand> {
-        self.deletion_for_full_disks_with(lengths)
-    }
-
     pub fn receipt(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
         self.delegation_status(session, asked)
     }

@@ -1,8 +1,6 @@
 //! The labels of the metrics that keelfs reads itself, such as `member` in `keelfs_member_ready{member="2"}`. As with
 //! the [names](super::names), the code that writes a metric and the code that reads it use the same constant.
 
-/// What was full when snapshots were deleted early: `disks`, `memory` or `count`.
-pub const FULL: &str = "full";
 pub const MACHINE: &str = "machine";
 pub const MEMBER: &str = "member";
 pub const NAME: &str = "name";

@@ -60,9 +60,7 @@ pub const TREE_SNAPSHOTS_DISK_BYTES: &str = "keelfs_tree_snapshots_disk_bytes";
 pub const TREE_SNAPSHOTS_MEMORY_BYTES: &str = "keelfs_tree_snapshots_memory_bytes";
 pub const TREE_SNAPSHOT_NEWEST_TIMESTAMP_SECONDS: &str = "keelfs_tree_snapshot_newest_timestamp_seconds";
 pub const TREE_SNAPSHOT_MANUAL_TIMESTAMP_SECONDS: &str = "keelfs_tree_snapshot_manual_timestamp_seconds";
-pub const TREE_SNAPSHOT_SPARED_BYTES: &str = "keelfs_tree_snapshot_spared_bytes";
-pub const TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS: &str =
-    "keelfs_tree_snapshot_early_deletion_timestamp_seconds";
+pub const TREE_SNAPSHOT_DISK_BYTES: &str = "keelfs_tree_snapshot_disk_bytes";
 pub const TREE_SNAPSHOT_SCHEDULE_FAILING: &str = "keelfs_tree_snapshot_schedule_failing";
 
 // Nightly backups.

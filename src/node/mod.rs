@@ -297,9 +297,7 @@ impl Node {
         self.spawn_essential("the data directory task", &self.stop_listener, keeping);
 
         let stop = &self.stop_front_ends;
-        let client = ClusterClient::within(self.server.clone());
-        let schedules = snapshots::run_with_client(replica.clone(), Some(client), stop.clone());
-        self.spawn_essential("snapshots", stop, schedules);
+        self.spawn_essential("snapshots", stop, snapshots::run(replica.clone(), stop.clone()));
         self.spawn_essential("expiry", stop, expiry::run(replica.clone(), stop.clone()));
         self.spawn_essential("the log of losses", stop, losses::log(replica.clone(), stop.clone()));
         self.spawn_essential("the memory watch", stop, memory::watch(replica.clone(), stop.clone()));

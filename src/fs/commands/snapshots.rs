@@ -2,9 +2,10 @@
 //! taking one is cheap.
 //!
 //! A *schedule* takes a snapshot at intervals, and keeps a number of its newest ones. When disks, memory or the list of
-//! snapshots are full, the oldest scheduled snapshots are deleted *early*: before their schedule would delete them. Two
-//! kinds are never deleted early: manual snapshots, and the newest snapshot of each schedule. The latter is called
-//! *spared*, and may have the last copy of files that were deleted by mistake.
+//! snapshots are full, a new snapshot is refused.
+//!
+//! Releases up to 0.11.0 deleted the oldest scheduled snapshots instead. Their entries must still replay, which is the
+//! only use of the code for such *early* deletions.
 //!
 //! Whether another snapshot fits into memory and on the disks takes long to compute. So the leader decides that before
 //! it proposes the command, and the command carries the result as its [`Verdict`].
@@ -24,6 +25,8 @@ const RETRY_NS: u64 = 60_000_000_000;
 const NO_ORPHANS_FORMAT: u32 = 11;
 /// From this format on, the newest snapshot of a schedule is not deleted early, and early deletions are recorded.
 const SPARED_FORMAT: u32 = 17;
+/// From this format on, a full list refuses a snapshot whatever its verdict, which may be older than the last snapshot.
+const KEPT_FORMAT: u32 = 18;
 /// The refusal if the list of snapshots is full, or if the inodes of another snapshot could not be numbered.
 const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
@@ -107,8 +110,7 @@ impl State {
     /// Delete what must go before another snapshot is taken:
     ///
     /// 1. the oldest snapshots of its own schedule, so that with the new one, the schedule has as many as it keeps;
-    /// 2. if memory is short, the scheduled snapshots up to the log index that the leader's verdict names;
-    /// 3. the oldest scheduled snapshot that is not spared, if the list is still full.
+    /// 2. in the entries of earlier releases, the snapshots that these deleted early.
     fn make_room_for_snapshot(
         &self,
         snapshots: &mut Snapshots<State>,
@@ -126,15 +128,18 @@ impl State {
             Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
         }
         if snapshots.all().len() >= SNAPSHOTS_MAX {
+            if self.format >= KEPT_FORMAT {
+                return Err(TOO_MANY);
+            }
             let oldest = snapshots.records().find(|record| record.is_expendable(&spared)).ok_or(TOO_MANY)?.index;
             self.delete_early(snapshots, entry, oldest, &spared, Shortage::Count);
         }
         Ok(())
     }
 
-    /// The log indexes of the spared snapshots: the newest one of each schedule. `running` is a schedule that is about
-    /// to take a newer snapshot, so none of its present snapshots is spared.
-    pub(crate) fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
+    /// The log indexes of the snapshots that an early deletion *spares*: the newest one of each schedule. `running` is
+    /// a schedule that is about to take a newer snapshot, so none of its present snapshots is spared.
+    fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
     }
 

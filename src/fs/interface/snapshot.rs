@@ -33,7 +33,7 @@ impl Ino {
     pub(crate) const SNAPSHOTS: Ino = Ino(0);
 
     /// The inode number that this inode of the live tree has in the snapshot `number`.
-    pub(crate) fn in_snapshot(self, number: u32) -> Ino {
+    pub fn in_snapshot(self, number: u32) -> Ino {
         Ino(IN_SNAPSHOT | u64::from(number) << INODE_BITS | self.0)
     }
 
@@ -90,8 +90,8 @@ pub enum SnapshotCommand {
         name: Name,
         verdict: Verdict,
     },
-    /// Proposed by the leader to free space while the disks are full: delete the scheduled snapshots that were taken up
-    /// to the log index `through`. The newest snapshot of each schedule stays.
+    /// Only releases up to 0.11.0 propose this, on full disks: delete the scheduled snapshots that were taken up to the
+    /// log index `through`. The newest snapshot of each schedule stays.
     GiveUp {
         through: LogIndex,
     },
@@ -106,8 +106,8 @@ pub enum SnapshotCommand {
 pub enum Verdict {
     #[default]
     Fits,
-    /// The snapshot fits after the scheduled snapshots up to this log index are deleted. The newest snapshot of each
-    /// schedule is spared, except for the schedule that is taking this snapshot, and so is about to have a newer one.
+    /// Only releases up to 0.11.0 give this verdict: the snapshot fits after the scheduled snapshots up to this log
+    /// index are deleted.
     FitsWithout(LogIndex),
     /// The snapshot does not fit.
     Lacks(Shortage),
@@ -124,7 +124,7 @@ pub enum Shortage {
     Disks,
 }
 
-/// A record that the cluster has deleted scheduled snapshots early, for lack of memory or disk space.
+/// A record that an earlier release has deleted scheduled snapshots early, for lack of memory or disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlyDeletion {
     pub time: Timestamp,
@@ -139,8 +139,7 @@ pub struct Schedule {
     pub keep: u32,
     /// When the next snapshot is due.
     pub next: ClusterTime,
-    /// Why the schedule's last attempt to take a snapshot has failed, or why some of its snapshots were deleted early
-    /// since that attempt. `None`: neither has happened.
+    /// Why the schedule's last attempt to take a snapshot has failed.
     pub failure: Option<Shortage>,
 }
 

@@ -1,4 +1,4 @@
-//! What snapshots keep in memory and on disk, and which of them must go when that is too much.
+//! What snapshots keep in memory and on disk, and whether another snapshot fits.
 //!
 //! A snapshot shares its maps with the next newer tree, which is the following snapshot or the live tree. The maps
 //! store their items in [*runs*](crate::state::packed_map) of up to 32 neighbours, and a change copies the whole run of
@@ -10,9 +10,6 @@
 //! nodes. So the limit applies to *charges* instead: estimates that are computed from the state alone.
 //!
 //! The charge of a snapshot is an upper estimate of the memory of its copied runs.
-//!
-//! To make room, the cluster may delete scheduled snapshots early, the oldest first. The newest snapshot of each
-//! schedule is *spared*. All other scheduled snapshots are *expendable*, and manual snapshots never are.
 
 use crate::state::State;
 use crate::state::hashed_map::HashedMap;
@@ -20,7 +17,7 @@ use crate::state::inode::Inode;
 use crate::state::packed_map::RUN_ITEMS_MAX;
 use crate::state::trees::Snapshot;
 use crate::{LogIndex, Name, Rewrite, Shortage, SnapshotCommand, SnapshotSize, Verdict};
-use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::limits::SNAPSHOTS_MAX;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -29,18 +26,12 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 const ITEM_BYTES: u64 = 256;
 /// The charge for one item in the index of bodies, which counts the used bytes of each body.
 const COUNT_BYTES: u64 = 24;
-/// The log frees a body below this size only when much of its segment is unused. So the deletion of such a body may not
-/// yet make space.
-const SMALL_BODY_BYTES: u64 = 64 << 10;
-/// The deletion of a small body is expected to free the body's size divided by this number.
-const SMALL_BODY_DIVISOR: u64 = 16;
 
 /// Returns the length of a body, which only the log knows. If the result is `None`, the body is taken to end with its
 /// last used byte.
 type Lengths<'a> = &'a dyn Fn(LogIndex) -> Option<u32>;
 
-/// A body that only snapshots use. The order is by `newest_snapshot` first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A body that only snapshots use.
 struct KeptBody {
     /// The index of the newest snapshot that uses the body.
     newest_snapshot: LogIndex,
@@ -66,20 +57,6 @@ impl State {
         sizes
     }
 
-    /// For each spared snapshot, the bytes of its data that the live tree no longer uses. Other snapshots may have the
-    /// same data.
-    pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
-        // This set is empty if the cluster's format is older than the rule that spares snapshots.
-        let spared = self.spared_snapshots(None);
-        let kept = self.kept_bodies(lengths);
-        let bytes_in = |tree: &State| {
-            let bodies = kept.iter().filter(|(index, _)| tree.derived.bodies.contains_key(index));
-            bodies.map(|(_, body)| body.bytes).fold(0, u64::saturating_add)
-        };
-        let snapshots = self.snapshots.all().iter().filter(|snapshot| spared.contains(&snapshot.record.index));
-        snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
-    }
-
     /// How much of the memory limit defragmentation may still use. Defragmentation replaces extents that snapshots
     /// share, and so raises their charges. The last quarter of the limit is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
@@ -97,72 +74,31 @@ impl State {
         }
     }
 
-    /// Fill in the *verdict* of a command that takes a snapshot: whether the snapshot fits, and which snapshots must be
-    /// deleted for it. The leader computes the verdict before it proposes the command, because the comparison of trees
-    /// would hold up all writers if it were made while the entry is applied.
+    /// Fill in the *verdict* of a command that takes a snapshot: whether the snapshot fits. The leader computes the
+    /// verdict before it proposes the command, because the comparison of trees would hold up all writers if it were
+    /// made while the entry is applied.
     pub fn fill_verdict(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
         let (running, verdict) = match command {
             SnapshotCommand::Create { verdict, .. } => (None, verdict),
             SnapshotCommand::RunSchedule { schedule, verdict, .. } => (Some(&*schedule), verdict),
             _ => return,
         };
-        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().memory_verdict(running) };
+        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().verdict(running) };
     }
 
-    /// Find out which snapshots must go so that the charges keep their limit, by deleting them from this clone of the
-    /// state. `running` is the schedule that takes the next snapshot, if any.
-    ///
-    /// The newest of all snapshots stays, even if it is expendable. Its charge is its difference from the live tree. So
-    /// the charge is highest after somebody has deleted the whole tree, which is when the snapshot is needed most.
-    fn memory_verdict(mut self, running: Option<&Name>) -> Verdict {
-        // A schedule keeps a fixed number of snapshots, so its oldest ones go anyway.
+    /// Whether the snapshots keep their limits of number and memory. `running` is the schedule that takes the next
+    /// snapshot, if any. Its oldest snapshots go anyway, so they are first deleted from this clone of the state.
+    fn verdict(mut self, running: Option<&Name>) -> Verdict {
         if let Some(schedule) = running {
             self.snapshots.rotate(schedule);
         }
-        // The running schedule is about to get a newer snapshot, so none of its present ones is spared.
-        let spared = self.snapshots.newest_of_schedules(running);
-        let mut verdict = Verdict::Fits;
-        let limit = self.snapshots.counters.memory_bytes_max;
-        while self.total_charge() > limit {
-            let all_but_newest = self.snapshots.records().rev().skip(1);
-            let expendable = all_but_newest.filter(|record| record.is_expendable(&spared));
-            let Some(oldest) = expendable.map(|record| record.index).min() else {
-                return Verdict::Lacks(Shortage::Memory);
-            };
-            self.snapshots.remove_expendable(oldest, &spared);
-            verdict = Verdict::FitsWithout(oldest);
+        if self.snapshots.all().len() >= SNAPSHOTS_MAX {
+            Verdict::Lacks(Shortage::Count)
+        } else if self.total_charge() > self.snapshots.counters.memory_bytes_max {
+            Verdict::Lacks(Shortage::Memory)
+        } else {
+            Verdict::Fits
         }
-        verdict
-    }
-
-    /// As [`State::deletion_for_full_disks_with`], without the lengths of bodies.
-    pub fn deletion_for_full_disks(&self) -> Option<SnapshotCommand> {
-        self.deletion_for_full_disks_with(&|_| None)
-    }
-
-    /// The command that a leader proposes while the disks are full. It deletes the oldest scheduled snapshots, and only
-    /// as many as make space for one write. `None` if even deleting all that may go would not make that space.
-    pub fn deletion_for_full_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
-        let spared = self.snapshots.newest_of_schedules(None);
-        let staying: Vec<&Snapshot> =
-            self.snapshots.all().iter().filter(|snapshot| !snapshot.record.is_expendable(&spared)).collect();
-        let stays = |body: &LogIndex| staying.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
-
-        // Snapshots are deleted from the oldest on, and a body is freed with the newest snapshot that uses it. So the
-        // bodies are sorted by that snapshot.
-        let kept = self.kept_bodies(lengths).into_iter();
-        let mut freeable: Vec<KeptBody> = kept.filter(|(index, _)| !stays(index)).map(|(_, body)| body).collect();
-        freeable.sort_unstable();
-
-        let mut missing = BODY_BYTES_MAX as u64;
-        for KeptBody { newest_snapshot, bytes } in freeable {
-            let gain = if bytes < SMALL_BODY_BYTES { bytes / SMALL_BODY_DIVISOR } else { bytes };
-            missing = missing.saturating_sub(gain);
-            if missing == 0 {
-                return Some(SnapshotCommand::GiveUp { through: newest_snapshot });
-            }
-        }
-        None
     }
 
     /// The bodies that only snapshots use, by the index of their entry.

@@ -8,7 +8,7 @@
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
 use crate::state::trees::Snapshot;
-use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
+use crate::{Answer, Attributes, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
     /// The snapshots in which the directory `ino` is at or below the directory `within`, oldest first. Both arguments
@@ -51,8 +51,9 @@ impl State {
         SnapshotSettings { schedules, memory_bytes_max: self.snapshots.counters.memory_bytes_max }
     }
 
-    /// When the cluster has last deleted scheduled snapshots to make room.
-    pub fn early_deletion(&self) -> Option<EarlyDeletion> {
+    /// When an earlier release has last deleted scheduled snapshots to make room.
+    #[cfg(test)]
+    pub(crate) fn early_deletion(&self) -> Option<crate::EarlyDeletion> {
         self.snapshots.early_deletion
     }
 

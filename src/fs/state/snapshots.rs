@@ -4,8 +4,7 @@
 //! consists of a [`SnapshotRecord`] and a *tree*: a clone of the state without its sessions, locks and nodes. The clone
 //! shares all unchanged items with the live state.
 //!
-//! A *schedule* takes snapshots at an interval, and keeps a fixed number of them. When memory or disks are short, the
-//! cluster may delete scheduled snapshots early, but never manual ones.
+//! A *schedule* takes snapshots at an interval, and keeps a fixed number of them.
 //!
 //! The type parameter `Tree` is always `State`. It is a parameter only so that this file need not import `State`.
 
@@ -26,7 +25,7 @@ pub(crate) struct Snapshots<Tree> {
     /// The schedules, by name.
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
-    /// When scheduled snapshots were last deleted to make room.
+    /// When an earlier release has last deleted scheduled snapshots to make room.
     pub early_deletion: Option<EarlyDeletion>,
 }
 
@@ -76,7 +75,7 @@ pub struct SnapshotRecord {
 }
 
 impl SnapshotRecord {
-    /// Whether the cluster may delete this snapshot to make room. `spared` are the indexes of snapshots that must stay.
+    /// Whether an early deletion may take this snapshot. `spared` are the indexes of snapshots that must stay.
     pub(crate) fn is_expendable(&self, spared: &BTreeSet<LogIndex>) -> bool {
         self.schedule.is_some() && !spared.contains(&self.index)
     }
@@ -125,7 +124,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list = Arc::new(kept);
     }
 
-    /// The index of the newest snapshot of each schedule. These are the snapshots to spare when the cluster makes room.
+    /// The index of the newest snapshot of each schedule. An early deletion spares these.
     /// `running` is a schedule that is about to take a newer snapshot, so none of its present snapshots is listed.
     pub fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         let mut newest = BTreeMap::new();

@@ -125,52 +125,34 @@ fn a_schedule_keeps_its_newest_snapshots_and_skips_an_unchanged_tree() {
 
 /// Holds [S4].
 #[test]
-fn only_scheduled_snapshots_give_way_and_a_refusal_deletes_none() {
+fn at_a_limit_a_snapshot_is_refused_and_none_is_deleted() {
     let mut fs = TestFs::with_newest_format();
     let file = fs.file("f");
     fs.schedule(9);
-    fs.snapshot("manual").unwrap();
     for text in ["1", "2", "3"] {
         fs.write(file, 0, 1);
         fs.scheduled(text);
     }
     fs.write(file, 0, 1);
     fs.manage(SnapshotCommand::SetMemoryLimit { bytes: fs.charge() - 1 }).unwrap();
-    assert_eq!((fs.scheduled("4"), fs.snapshots()), (None, "manual 2 3 4".into()));
-    fs.write(file, 0, 1);
-    fs.manage(SnapshotCommand::Delete { name: name("manual") }).unwrap();
-    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: 1 }).unwrap();
     assert_eq!(fs.snapshot("large"), Err(Refusal::NoSnapshot(Shortage::Memory)));
-    assert_eq!((fs.scheduled("5"), fs.snapshots()), (Some(Shortage::Memory), "2 3 4".into()));
+    assert_eq!((fs.scheduled("4"), fs.snapshots()), (Some(Shortage::Memory), "1 2 3".into()));
+    // What a schedule deletes anyway makes room.
+    fs.schedule(3);
+    assert_eq!((fs.scheduled("4"), fs.snapshots()), (None, "2 3 4".into()));
 
     fs.manage(SnapshotCommand::SetMemoryLimit { bytes: u64::MAX }).unwrap();
-    (1..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    (3..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
     assert_eq!(fs.snapshot("more"), Err(Refusal::NoSnapshot(Shortage::Count)));
-    assert!(fs.snapshots().starts_with("4 m1 "));
-    assert_eq!(fs.scheduled("6"), None);
-    fs.manage(SnapshotCommand::Delete { name: name("6") }).unwrap();
-    fs.snapshot("last").unwrap();
-    assert_eq!(fs.scheduled("7"), Some(Shortage::Count));
-    assert!(fs.snapshots().starts_with("m1 "));
-}
-
-#[test]
-fn full_disks_cost_only_the_snapshots_that_free_space() {
-    let mut fs = TestFs::with_newest_format();
-    let (file, length) = (fs.file("f"), BODY_BYTES_MAX as u32);
+    // The leader has given this verdict before the list was full.
+    let raced = Command::Snapshot(SnapshotCommand::Create { name: name("raced"), verdict: Verdict::Fits });
+    assert_eq!(fs.run_unchecked(raced), Err(Refusal::NoSnapshot(Shortage::Count)));
+    fs.write(file, 0, 1);
+    assert_eq!(fs.scheduled("5"), None);
     fs.schedule(9);
-    fs.write(file, 0, length);
-    fs.snapshot("manual").unwrap();
-    fs.scheduled("1");
-    fs.write(file, 0, length);
-    fs.scheduled("2");
-    assert_eq!(fs.state.deletion_for_full_disks(), None);
-    fs.write(file, 0, length);
-    fs.scheduled("3");
-    fs.write(file, 0, length);
-    assert!(fs.state.snapshot_sizes().values().map(|size| size.disk_bytes >> 20).eq([0, 1, 1, 1]));
-    fs.manage(fs.state.deletion_for_full_disks().unwrap()).unwrap();
-    assert_eq!((fs.snapshots(), fs.state.deletion_for_full_disks()), ("manual 3".into(), None));
+    fs.write(file, 0, 1);
+    assert_eq!(fs.scheduled("6"), Some(Shortage::Count));
+    assert!(fs.snapshots().starts_with("3 4 m3 ") && fs.snapshots().ends_with(" 5"));
 }
 
 /// The schedule `rare` has one snapshot, and `often` has three later ones. Each snapshot keeps a body of its own.
@@ -188,46 +170,34 @@ fn with_two_schedules(mut fs: TestFs) -> TestFs {
     fs
 }
 
-/// Holds [S4].
+/// Nodes replay the entries of earlier releases.
 #[test]
-fn no_shortage_costs_the_newest_snapshot_of_a_schedule() {
+fn in_format_17_an_early_deletion_spares_the_newest_snapshot_of_each_schedule() {
+    let in_format_17 = || {
+        let mut fs = TestFs::new();
+        fs.propose(Command::Node(NodeCommand::Raise { format: 17 })).unwrap();
+        with_two_schedules(fs)
+    };
+    let create = |text: &str, verdict| Command::Snapshot(SnapshotCommand::Create { name: name(text), verdict });
     let outcome = |fs: &TestFs| (fs.snapshots(), reimport(&fs.state).early_deletion().map(|it| it.shortage));
-    let mut fs = with_two_schedules(TestFs::with_newest_format());
+
+    let mut fs = in_format_17();
     assert_eq!(outcome(&fs), ("rare 1 2 3".into(), None));
-    while let Some(relief) = fs.state.deletion_for_full_disks() {
-        fs.manage(relief).unwrap();
-    }
+    fs.manage(SnapshotCommand::GiveUp { through: LogIndex(fs.index) }).unwrap();
     assert_eq!(outcome(&fs), ("rare 3".into(), Some(Shortage::Disks)));
     let failures = fs.state.snapshot_settings().schedules.into_iter().map(|(_, schedule)| schedule.failure);
     assert_eq!(Vec::from_iter(failures), [Some(Shortage::Disks), None]);
-    assert_eq!(fs.scheduled("4"), None);
-    assert_eq!(outcome(&fs), ("rare 3 4".into(), Some(Shortage::Disks)));
 
-    let mut fs = with_two_schedules(TestFs::with_newest_format());
-    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: fs.charge() - 1 }).unwrap();
-    fs.snapshot("manual").unwrap();
-    assert_eq!(outcome(&fs), ("rare 2 3 manual".into(), Some(Shortage::Memory)));
+    let mut fs = in_format_17();
+    fs.run_unchecked(create("manual", Verdict::FitsWithout(LogIndex(fs.index)))).unwrap();
+    assert_eq!(outcome(&fs), ("rare 3 manual".into(), Some(Shortage::Memory)));
 
-    let mut fs = with_two_schedules(TestFs::with_newest_format());
-    (2..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    let mut fs = in_format_17();
+    (4..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    assert_eq!(fs.snapshot("new"), Err(Refusal::NoSnapshot(Shortage::Count)));
+    fs.run_unchecked(create("old", Verdict::Fits)).unwrap();
     let (names, shortage) = outcome(&fs);
-    assert!(names.starts_with("rare 3 m2 ") && shortage == Some(Shortage::Count), "{names}: {shortage:?}");
-}
-
-#[test]
-fn a_spared_snapshot_counts_all_its_deleted_data_and_no_other() {
-    let mut fs = TestFs::with_newest_format();
-    let (shared, later) = (fs.file("shared"), fs.file("later"));
-    fs.write(shared, 0, 7);
-    fs.manage(SnapshotCommand::Schedule { name: name("rare"), every_ns: 3600 * SECOND, keep: 9 }).unwrap();
-    fs.scheduled("rare");
-    fs.write(later, 0, 200);
-    fs.schedule(9);
-    fs.scheduled("1");
-    fs.write(shared, 0, 7);
-    fs.write(later, 0, 200);
-    fs.scheduled("2");
-    assert_eq!(Vec::from_iter(fs.state.spared_bytes(&|_| None).into_values()), [7, 0]);
+    assert!(names.starts_with("rare 2 3 m4 ") && shortage == Some(Shortage::Count), "{names}: {shortage:?}");
 }
 
 /// Nodes replay the entries of earlier releases.
@@ -236,7 +206,6 @@ fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
     let mut fs = TestFs::new();
     fs.propose(Command::Node(NodeCommand::Raise { format: 16 })).unwrap();
     let mut fs = with_two_schedules(fs);
-    assert!(fs.state.spared_bytes(&|_| None).is_empty());
     fs.manage(SnapshotCommand::GiveUp { through: LogIndex(fs.index) }).unwrap();
     assert_eq!((fs.snapshots(), fs.state.early_deletion()), (String::new(), None));
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// How long a past event, such as a loss of changes or an early deletion of snapshots, is still shown as a problem. An
+/// How long a past event, such as a loss of changes, is still shown as a problem. An
 /// operator who was away for some days should learn of it too.
 pub(super) const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 

@@ -60,15 +60,14 @@ fn of_quotas(reports: &[NodeReport]) -> Option<Problem> {
     (permille as f64 > USED_SHARE_MAX * 1e3).then(|| Problem::warning("quota-fills-up", what, advice))
 }
 
-/// Schedules that fail, snapshots that keep space which a nearly full disk needs, and snapshots that were deleted
-/// early.
+/// Schedules that fail, and snapshots that keep space which a nearly full disk needs.
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = newest(reports, |report| &report.tree_snapshots) else { return Vec::new() };
     // Deleting snapshots would help neither a witness nor a node that cannot use its data directory.
     let data_nodes = reports.iter().filter(|report| report.witness.is_none() && !report.has_storage_fault());
     let is_space_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
     let kept_space = snapshots.kept_space().filter(|_| is_space_short);
-    [snapshots.failure(), kept_space, snapshots.early_deletion(SystemTime::now())].into_iter().flatten().collect()
+    [snapshots.failure(), kept_space].into_iter().flatten().collect()
 }
 
 pub fn of_backups(reports: &[NodeReport]) -> Vec<Problem> {

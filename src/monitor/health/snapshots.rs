@@ -1,17 +1,19 @@
 //! The snapshots of the tree, as the metrics of a node tell them, and their problems.
 //!
 //! A user takes a *manual* snapshot, or a *schedule* takes snapshots at intervals. Snapshots keep the data of deleted
-//! files on disk. So when space runs short, the cluster deletes scheduled snapshots *early*. It never deletes manual
-//! snapshots, and it *spares* the newest snapshot of each schedule.
+//! files on disk, and the cluster deletes none of them to make room.
 
-use super::problem::{NOTICE_TIME, Problem};
+use super::problem::Problem;
 use super::series::{labelled, number};
 use crate::limits::BODY_BYTES_MAX;
 use crate::monitor::{label, names};
 use crate::text::size;
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The most snapshots that a warning names.
+const NAMED_MAX: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotsReport {
@@ -27,19 +29,8 @@ pub struct SnapshotsReport {
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
-    /// For the newest snapshot of each schedule, by the snapshot's name: the data in it that the live tree no longer
-    /// has.
-    spared_bytes: BTreeMap<String, u64>,
-    early_deletion: Option<EarlyDeletion>,
-}
-
-/// The last time that scheduled snapshots were deleted to make room.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct EarlyDeletion {
-    /// What was full: `disks`, `memory`, or the `count` of snapshots.
-    full: String,
-    /// Since 1970.
-    seconds: u64,
+    /// The parts of `disk_bytes`, by the name of the newest snapshot that has the data.
+    disk_bytes_by_name: BTreeMap<String, u64>,
 }
 
 impl SnapshotsReport {
@@ -50,7 +41,6 @@ impl SnapshotsReport {
         // This metric has a series for every schedule: 1 if it fails, and 0 otherwise.
         let schedules = by_name(names::TREE_SNAPSHOT_SCHEDULE_FAILING);
         let failing_schedules = schedules.clone().filter(|(_, fails)| *fails > 0);
-        let early_deletions = labelled(metrics, names::TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS, label::FULL);
         Some(SnapshotsReport {
             count: number(metrics, names::TREE_SNAPSHOTS)?,
             newest,
@@ -60,8 +50,7 @@ impl SnapshotsReport {
             manual: by_name(names::TREE_SNAPSHOT_MANUAL_TIMESTAMP_SECONDS).map(|(name, _)| name).collect(),
             schedules: schedules.map(|(name, _)| name).collect(),
             failing_schedules: failing_schedules.map(|(name, _)| name).collect(),
-            spared_bytes: by_name(names::TREE_SNAPSHOT_SPARED_BYTES).collect(),
-            early_deletion: early_deletions.into_iter().next().map(|(full, seconds)| EarlyDeletion { full, seconds }),
+            disk_bytes_by_name: by_name(names::TREE_SNAPSHOT_DISK_BYTES).collect(),
         })
     }
 
@@ -77,47 +66,23 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// A warning that snapshots keep space that the cluster will not free by itself. The caller shows the warning only
-    /// if a disk is short of space. It names the spared snapshots with their sizes. Manual snapshots are only
-    /// mentioned, because the metrics do not give their sizes.
+    /// A warning that snapshots keep space, which names the largest ones. The caller shows the warning only if a disk
+    /// is short of space.
     pub fn kept_space(&self) -> Option<Problem> {
         // Freeing less than the body of one large write would not help.
         let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;
-        let spared = self.spared_bytes.iter().filter(|(_, bytes)| is_much(**bytes));
-        let mut staying: Vec<_> = spared.map(|(name, bytes)| format!("{name} with {}", size(*bytes))).collect();
-        if !self.manual.is_empty() {
-            staying.push("any manual snapshot".into());
-        }
-        if !is_much(self.disk_bytes) || staying.is_empty() {
+        if !is_much(self.disk_bytes) {
             return None;
         }
-        let bytes = size(self.disk_bytes);
-        let what =
-            format!("snapshots keep {bytes} of deleted data, and the cluster never gives up {}", staying.join(", or "));
+        let mut large: Vec<_> = self.disk_bytes_by_name.iter().filter(|(_, bytes)| is_much(**bytes)).collect();
+        large.sort_by_key(|(_, bytes)| Reverse(**bytes));
+        let mut what = format!("snapshots keep {} of deleted data", size(self.disk_bytes));
+        for (name, bytes) in large.into_iter().take(NAMED_MAX) {
+            what += &format!(", {} of it in {name}", size(*bytes));
+        }
         let advice = "if deleting files frees too little, find a snapshot with a large DISK in `keelfs snapshot list`. \
                       Copy what you need from it to another disk, and delete it. Then look at the list again: an older \
                       snapshot may have the same data";
         Some(Problem::warning("snapshots-keep-space", what, advice))
-    }
-
-    /// `None`: no snapshot was deleted early, or that is long ago.
-    pub(super) fn early_deletion(&self, now: SystemTime) -> Option<Problem> {
-        let EarlyDeletion { full, seconds } = self.early_deletion.as_ref()?;
-        let time = UNIX_EPOCH.checked_add(Duration::from_secs(*seconds))?;
-        // If a wrong clock has dated the deletion, `time` may be far in the future. The report must not last until
-        // then, so a time far ahead is ignored like one long ago.
-        let distance = now.duration_since(time).unwrap_or_else(|ahead| ahead.duration());
-        if distance >= NOTICE_TIME {
-            return None;
-        }
-        let (why, remedy) = match full.as_str() {
-            "disks" => ("the disks were full", "free more space"),
-            "memory" => ("the snapshots had reached their limit of memory", "raise it with `keelfs snapshot limit`"),
-            _ => ("there were too many snapshots", "delete manual snapshots"),
-        };
-        let time = humantime::format_rfc3339_seconds(time);
-        let what = format!("at {time}, older scheduled snapshots were deleted early, because {why}");
-        let advice = format!("`keelfs snapshot list` shows what is left; to keep more, {remedy}");
-        Some(Problem::notice("snapshots-deleted-early", what, advice))
     }
 }

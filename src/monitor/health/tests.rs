@@ -243,14 +243,3 @@ fn a_loss_that_a_wrong_clock_has_dated_in_the_future_is_a_notice() {
     let severity = |ahead_seconds| loss.problem(loss.time() - Duration::from_secs(ahead_seconds)).unwrap().severity;
     assert_eq!([2, 100_000].map(severity), [Severity::Warning, Severity::Notice]);
 }
-
-#[test]
-fn an_early_deletion_of_snapshots_is_a_notice_for_a_week() {
-    let totals = ["", "_disk_bytes", "_memory_bytes"].map(|part| format!("keelfs_tree_snapshots{part} 1\n")).concat();
-    let deletion = "keelfs_tree_snapshot_early_deletion_timestamp_seconds{full=\"memory\"} 8640000\n";
-    let report = SnapshotsReport::parse(&(totals + deletion)).unwrap();
-    let on_day = |day: u64| report.early_deletion(std::time::UNIX_EPOCH + Duration::from_secs(day * 86_400));
-    let notice = on_day(106).unwrap();
-    assert!(notice.severity == Severity::Notice && notice.to_string().contains("keelfs snapshot limit"), "{notice}");
-    assert_eq!([on_day(107), on_day(0)], [None, None]);
-}

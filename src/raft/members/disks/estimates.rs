@@ -78,7 +78,7 @@ impl Disks {
         }
     }
 
-    pub(super) fn is_witness(&self, node: NodeId) -> bool {
+    fn is_witness(&self, node: NodeId) -> bool {
         self.known.lock().witnesses.contains(&node)
     }
 

@@ -61,19 +61,7 @@ impl Disks {
     /// progress, which count as written already.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
-        self.decide_by(voters, in_flight, |node, free| {
-            free < FULL_BYTES || (has_full_witness && self.is_far_behind(node))
-        })
-    }
-
-    /// Like [`Disks::decide`], but as if the witnesses had space. A refusal then means that the data nodes are full, so
-    /// that deleting old data would help.
-    pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
-        self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
-    }
-
-    /// Decide about a command. `is_full` gets a node and its free bytes, and says whether the node counts as full.
-    fn decide_by(&self, voters: &Voters, in_flight: u64, is_full: impl Fn(NodeId, u64) -> bool) -> Decision {
+        let is_full = |node, free| free < FULL_BYTES || (has_full_witness && self.is_far_behind(node));
         let first_decision = *self.known.lock().first_decision.get_or_insert_with(Instant::now);
         let is_new_leader = first_decision.elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {

@@ -57,11 +57,4 @@ impl Replica {
             // On the leader itself, `hears_leader` means that a majority has responded within this time.
             && self.hears_leader(SILENT_AFTER)
     }
-
-    /// Like [`Replica::are_disks_full`], but as if all witnesses had space. This tells whether deleting old data would
-    /// help. Such a deletion makes room on the data nodes, but not on a witness, which keeps only recent bodies.
-    pub fn are_data_nodes_full(&self) -> bool {
-        self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
-            && self.hears_leader(SILENT_AFTER)
-    }
 }

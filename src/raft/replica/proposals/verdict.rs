@@ -10,7 +10,7 @@ use keelfs_fs::{Command, Request, SnapshotCommand};
 
 impl Replica {
     /// If the request takes a snapshot of the tree, fill in the verdict of its command: whether memory and disks have
-    /// room for the snapshot, and which older snapshots must be deleted for it. Other requests are returned unchanged.
+    /// room for the snapshot. Other requests are returned unchanged.
     pub(super) fn with_verdict(&self, mut request: Request) -> Request {
         let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };

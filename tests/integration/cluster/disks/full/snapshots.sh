@@ -1,5 +1,5 @@
-# When the disks are full, the cluster deletes older scheduled snapshots, and says so. It keeps manual snapshots and the newest
-# snapshot of each schedule. No message names a snapshot that has none of the data.
+# When the disks are full, writers fail, and all snapshots stay until the administrator deletes them. The status names those that keep the
+# space, and no others.
 # needs: root
 
 # fill NAME SIZE
@@ -21,41 +21,35 @@ fill_and_show_status() {
 
 keelfs snapshot create empty
 
-# Each kind of snapshot keeps a removed file. The schedule `often` has a later snapshot without its file.
+# Each kind of snapshot keeps a removed file. The schedule has a later snapshot without its file.
 fill manual 40M
 keelfs snapshot create precious
 rm mnt1/manual
-fill photos 8M
-keelfs snapshot schedule daily --every 1d --keep 2
-soon says daily- keelfs snapshot list
-rm mnt1/photos
-fill scheduled 60M
+fill photos 60M
 keelfs snapshot schedule often --every 1h --keep 9
 soon says often- keelfs snapshot list
-rm mnt1/scheduled
+older=$(basename mnt1/.snapshots/often-*)
+rm mnt1/photos
 # A new schedule runs at once.
 keelfs snapshot schedule often --off
 keelfs snapshot schedule often --every 1h --keep 9
-soon newest_lacks scheduled
+soon newest_lacks photos
 
-# The disk fills up, and the space of the older scheduled snapshots becomes free.
+# The disk fills up, and stays full for longer than the nodes need to free space.
 refused 'No space' fill first 1G
 refused 'the disks are full' keelfs snapshot create more
-soon says 'deleted early, because the disks were full' keelfs status
-# No run has failed, so no warning lasts until the next run.
-no_match 'schedule of snapshots fails' said
-says 'keelfs_tree_snapshot_schedule_failing{name="often"} 0' keelfs metrics
-says 'the disks were full' keelfs snapshot schedule
-cmp -n 8M mnt1/.snapshots/daily-*/photos /dev/zero
-is '' find mnt1/.snapshots -name scheduled
-newest_lacks scheduled
-soon fill second 20M
+for _ in {1..10}; do
+    refused 'No space' fill "rest-$RANDOM" 1G
+    sleep 5
+done
+cmp -n 60M "mnt1/.snapshots/$older/photos" /dev/zero
+cmp -n 40M mnt1/.snapshots/precious/manual /dev/zero
 
-# The disk fills up again. The other snapshots stay until the administrator deletes them.
 soon says 'of deleted data' fill_and_show_status
-no_match empty said
-grep -E 'never gives up daily-[0-9-]+ with 8(\.[0-9])?M, or any manual snapshot;' said
-soon refused 'of deleted data' keelfs write /more mnt1/second
+grep -E "of deleted data, 60(\.[0-9])?M of it in $older, 40(\.[0-9])?M of it in precious;" said
+says 'keelfs_tree_snapshot_schedule_failing{name="often"} 0' keelfs metrics
+head -c 20M /dev/zero >large
+soon refused 'of deleted data' keelfs write /large large
 no_match empty said
 keelfs snapshot list >said
 grep -E '^empty +[^ ]+ +[0-9]+ +- +0B ' said
@@ -64,9 +58,9 @@ grep -E '^precious +[^ ]+ +[0-9]+ +- +40(\.[0-9])?M ' said
 # A run that fails is reported.
 keelfs snapshot schedule late --every 2s --keep 1
 soon says 'schedule of snapshots fails: late' fill_and_show_status
+says 'the disks were full' keelfs snapshot schedule
 keelfs snapshot schedule late --off
 
-cmp -n 40M mnt1/.snapshots/precious/manual /dev/zero
 keelfs snapshot delete precious
-keelfs snapshot delete "$(basename mnt1/.snapshots/daily-*)"
-soon fill third 20M
+keelfs snapshot delete "$older"
+soon fill second 20M

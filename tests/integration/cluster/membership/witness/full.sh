@@ -10,15 +10,6 @@ shrink() {
     mount -o "remount,size=$((used + 4096))k" "disk-$1"
 }
 
-# Only the older of two scheduled snapshots keeps this file.
-dd if=/dev/urandom of=mnt/deleted bs=1M count=8
-keelfs snapshot schedule daily --every 1d --keep 2
-soon says daily- keelfs snapshot list
-rm mnt/deleted
-keelfs snapshot schedule daily --off
-keelfs snapshot schedule daily --every 1d --keep 2
-soon says '2 snapshots keep' keelfs status
-
 # A data node is away, and the witness fills. With write-behind too, the write itself gets the error.
 mounted behind "$NODE2" -o write-behind
 crash b
@@ -33,12 +24,6 @@ are_intact old kept
 flock mnt/old mv mnt/kept mnt/moved
 mv mnt/moved mnt/kept
 
-# Full data nodes would give the snapshot up after 40 seconds.
-for _ in {1..10}; do
-    refused 'No space left' dd if=/dev/zero of=mnt/large bs=1M count=1000 oflag=append conv=notrunc
-    sleep 5
-done
-says '2 snapshots keep' keelfs status
 rm mnt/old
 
 # The data node catches up from the full witness.

@@ -21,7 +21,7 @@ fn nothing_is_lost_when_nodes_fail_in_turn() {
 }
 
 #[test]
-fn a_full_witness_refuses_growth_and_costs_no_snapshot() {
+fn a_full_witness_refuses_growth() {
     run(include_str!("full.sh"));
 }
 
