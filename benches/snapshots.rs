@@ -100,8 +100,9 @@ async fn main() -> Result<()> {
     repeat("diff", 5, async || time(last.diff(None)).await).await?;
     println!("charge: {} MiB", client.snapshot_usage().await?.iter().map(|it| it.memory_bytes).sum::<u64>() >> 20);
     restart(&cluster, client, "/filler", 140 << 20).await?;
-    repeat("restore of 1 GiB", 5, async || time(last.restore("/large", RestoreOptions::new().replace(true))).await)
-        .await?;
+    // Without `force`, most of the time would be the wait for the mounts' lists of open files.
+    let replace = RestoreOptions::new().replace(true).force(true);
+    repeat("restore of 1 GiB", 5, async || time(last.restore("/large", replace.clone())).await).await?;
     let (mut in_mount, mount) = ([Vec::new(), Vec::new()], cluster.0.path().join("mnt"));
     for turn in 0..6000 {
         // From a working directory, both paths have two steps.

@@ -66,6 +66,7 @@ pub struct RestoreOptions {
     pub(crate) replace: bool,
     pub(crate) missing: bool,
     pub(crate) force: bool,
+    pub(crate) delete_expiring: bool,
 }
 
 /// What a restore does if something exists at the path to which it restores.
@@ -114,9 +115,15 @@ impl RestoreOptions {
         RestoreOptions { replace, ..self }
     }
 
-    /// Whether to replace files even if a database runs in them. That database can then damage the restored files.
+    /// Whether to replace files even if programs use them. These programs then lose their locks and their writes, and a
+    /// database can damage the restored files.
     pub fn force(self, force: bool) -> RestoreOptions {
         RestoreOptions { force, ..self }
+    }
+
+    /// Whether a rollback may delete the expiring and ephemeral files that the snapshot has omitted.
+    pub fn delete_expiring(self, delete_expiring: bool) -> RestoreOptions {
+        RestoreOptions { delete_expiring, ..self }
     }
 
     /// Whether to put back only the names that are missing. Then nothing is replaced.
@@ -270,7 +277,7 @@ impl Client {
 
     /// A remark for the error that the disks are full: how much deleted data the snapshots keep. `None`: they keep
     /// none, or that is unknown. The remark recommends no snapshot to delete, because the sizes do not tell which
-    /// snapshots share the data, nor whether the cluster will delete them by itself.
+    /// snapshots share the data.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
         let bytes: u64 = all.iter().map(|usage| usage.disk_bytes).sum();

@@ -182,7 +182,7 @@ fn is_database_file(name: &[u8], entries: &Entries) -> bool {
 }
 
 /// Whether any program has a lock on the file, with `fcntl` or with `flock`.
-async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
+pub(super) async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
     // Ask what would conflict with an exclusive lock on the whole file, once for each of the two kinds of locks. The
     // query names who asks, by a session and an owner within it, and ignores that owner's own locks. No client has the
     // session 0, so no lock is ignored.

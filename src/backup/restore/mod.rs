@@ -20,7 +20,8 @@
 //! | `missing` | which names of a snapshot a restore with `--missing` brings back |
 //! | `journals` | which names must not come back, because they would mix a database and a journal of different ages |
 //! | `databases` | which databases run in the target |
-//! | `users` | which mounts have files open in the target |
+//! | `users` | which other programs use the target |
+//! | `omitted` | which files a rollback would delete only because snapshots omit them |
 //! | `member_tree` | which names remain after a full backup and its incremental backups were applied |
 //! | `selection` | the restore of only one directory from archives |
 
@@ -29,6 +30,7 @@ mod effects;
 mod journals;
 mod member_tree;
 mod missing;
+mod omitted;
 mod preview;
 mod selection;
 mod snapshot;
@@ -40,10 +42,11 @@ mod users;
 
 pub use databases::Databases;
 pub use effects::{Effect, EffectKind};
+pub use omitted::check_archive_of_snapshot;
 pub use preview::Preview;
 pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::drop_expiry;
 pub use tasks::Failed;
 pub use upload::{Top, Upload};
-pub use users::mounts_with_open_files;
+pub use users::{Tolerated, signs_of_use};

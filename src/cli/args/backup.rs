@@ -70,9 +70,12 @@ pub struct RestoreArgs {
     /// Delete what the directory contains now
     #[arg(long)]
     pub replace: bool,
-    /// Do so even if a database seems to run there, or the backup is of only a part of that directory, and ask nothing
+    /// Do so even if programs use files there, or the backup is of only a part of that directory, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
+    /// Delete expiring files too, although the archive was made from a snapshot, which omits them
+    #[arg(long, requires = "replace")]
+    pub delete_expiring: bool,
     /// Restore files without their expiries, so that expired files stay too
     #[arg(long)]
     pub no_expiry: bool,

@@ -68,9 +68,12 @@ pub struct SnapshotRestoreArgs {
     /// Delete or replace what has changed since
     #[arg(long)]
     pub replace: bool,
-    /// Do so even if a database seems to run there, and ask nothing
+    /// Do so even if programs use files there, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
+    /// Delete the expiring and ephemeral files too that the snapshot has omitted
+    #[arg(long, requires = "replace")]
+    pub delete_expiring: bool,
     /// Put back only what is missing, and change nothing that exists. Journals of existing databases are left out
     #[arg(long, conflicts_with = "replace")]
     pub missing: bool,

@@ -2,6 +2,7 @@
 
 use super::restore::report;
 use super::stat::{kind, rfc3339};
+use crate::backup::restore::Tolerated;
 use crate::cli::access::{self, Change};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
 use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
@@ -197,6 +198,9 @@ async fn restore(
     // Prepare the restore, which changes nothing yet. Collect all that will be reported about it now, because running
     // the restore consumes it.
     let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
+    if !args.delete_expiring {
+        restore.check_omitted("--delete-expiring").await?;
+    }
     // A dry run lists what it would do. `--missing` lists its effects in a real run too: the names that it brings back.
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
@@ -217,15 +221,16 @@ async fn restore(
     }
 
     // A database that runs in the target can damage the restored files. So refuse or warn if programs use the target.
+    let mut tolerated = Tolerated::Nobody;
     if args.replace {
-        report::check_users(tree, to, args.force, args.dry_run).await?;
+        tolerated = report::check_users(tree, to, args.force, args.dry_run).await?;
     }
     if !args.dry_run {
         let mut progress = Progress::new();
         // A restore from a snapshot copies no data.
         let bytes_copied = 0;
         let show_progress = move |names_so_far| progress.count("restoring", names_so_far, bytes_copied);
-        restore.run(args.force, &mut Signals::listen()?, show_progress).await?;
+        restore.run(tolerated, &mut Signals::listen()?, show_progress).await?;
     }
 
     match &effects {

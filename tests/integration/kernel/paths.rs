@@ -144,7 +144,7 @@ impl Scene<'_> {
                 let archive = self.mounts.cluster.outside(&format!("{}.tar", self.name));
                 let [spare, parent] = ["spare", "parent"].map(|path| format!("/{TOP}/{}/{path}", self.name));
                 let is_restored = self.mounts.command(&["backup", &spare, "--to", text(&archive)]).succeeded()
-                    && self.mounts.command(&["restore", text(&archive), &parent, "--replace"]).succeeded();
+                    && self.mounts.command(&["restore", text(&archive), &parent, "--replace", "--force"]).succeeded();
                 if !is_restored {
                     return Err(io::Error::other("the restore has failed"));
                 }

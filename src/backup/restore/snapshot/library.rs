@@ -5,7 +5,8 @@
 
 use crate::backup::restore::databases::Databases;
 use crate::backup::restore::staging::Observer;
-use crate::client::{Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
+use crate::backup::restore::users::{Tolerated, signs_of_use};
+use crate::client::{Client, Error, Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -34,25 +35,39 @@ impl Snapshot {
     ///
     /// A database such as `app.db` and its *journal*, such as `app.db-wal`, must be from the same moment. So an old
     /// journal is never put beside its database, nor an old database beside a newer journal. That is an error, or with
-    /// [`RestoreOptions::missing`], the file is left out. Replacing the files of a running database is an error too,
-    /// except with [`RestoreOptions::force`].
+    /// [`RestoreOptions::missing`], the file is left out. Replacing files is an error too if a database seems to run
+    /// there, or programs have files locked or open, except with [`RestoreOptions::force`]. Looking for open files
+    /// takes two seconds.
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
         // The futures of the steps are boxed, which keeps the future of this method small.
         let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
-        if existing == Existing::Replace && !options.force {
-            // Fail if a database runs in the live tree at `to`. The error names the option that skips this check.
-            let databases = Box::pin(Databases::at(&restore.live, &to)).await?;
-            databases.check(&to, "RestoreOptions::force")?;
+        if !options.delete_expiring {
+            Box::pin(restore.check_omitted("RestoreOptions::delete_expiring")).await?;
+        }
+        let tolerated = if options.force { Tolerated::Everybody } else { Tolerated::Nobody };
+        if existing == Existing::Replace && tolerated == Tolerated::Nobody {
+            Box::pin(check_unused(&restore.live, &to)).await?;
         }
         for warning in restore.warnings(&METHODS) {
             Unattended::warn(&warning);
         }
         // The closure ignores the reports of progress.
-        Box::pin(restore.run(options.force, &mut Unattended, |_| ())).await
+        Box::pin(restore.run(tolerated, &mut Unattended, |_| ())).await
     }
+}
+
+/// Fail at any sign that programs use the target.
+async fn check_unused(live: &Client, target: &TreePath) -> Result {
+    let force = "RestoreOptions::force";
+    let databases = Databases::at(live, target).await?;
+    databases.check(target, force)?;
+    let with_open_files = true;
+    let Some(signs) = signs_of_use(live, target, databases, with_open_files).await? else { return Ok(()) };
+    let why = format!("{signs}, so nothing was changed. Stop the programs that use the target, or add {force}");
+    Err(Error::other(why).during("restore", target))
 }
 
 fn parse_path(path: &Path) -> Result<TreePath> {

@@ -57,11 +57,13 @@ impl Snapshot {
             Existing::Refuse | Existing::Replace => None,
         };
         let deleted_files_filter = deleted_files_filter(plan.as_ref(), source, found, destination);
+        let is_rollback = plan.is_some() && existing == Existing::Replace && from == to;
         Ok(Restore {
             live,
             origin,
             to: to.clone(),
             source,
+            rollback_to: is_rollback.then(|| self.entry.clone()),
             found,
             existing,
             names,

@@ -7,6 +7,7 @@ use crate::backup::restore::effects::{
     ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement,
 };
 use crate::backup::restore::missing::Missing;
+use crate::backup::restore::omitted;
 use crate::backup::restore::staging::Plan;
 use crate::client::{Client, Error, Existing, OptionNames, Result, TreePath};
 use crate::fs::*;
@@ -26,6 +27,8 @@ pub struct Restore {
     pub(super) to: TreePath,
     /// The file or directory in the snapshot.
     pub(super) source: Attributes,
+    /// The snapshot, if the restore rolls a directory back: it replaces the directory at its former path.
+    pub(super) rollback_to: Option<SnapshotEntry>,
     /// What is at the target now.
     pub(super) found: Option<Attributes>,
     pub(super) existing: Existing,
@@ -44,6 +47,13 @@ pub struct Restore {
 }
 
 impl Restore {
+    /// Fail if a rollback would delete files only because snapshots omit them. `option` is the name of the option that
+    /// skips this check.
+    pub async fn check_omitted(&self, option: &str) -> Result {
+        let Some(snapshot) = &self.rollback_to else { return Ok(()) };
+        omitted::check_snapshot(&self.live, &self.to, snapshot, &self.names, option).await
+    }
+
     /// What the user must know of the result. The advice names `options` as the user knows them: as flags of the
     /// command line, or as methods of the library.
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {

@@ -13,6 +13,7 @@ use crate::backup::restore::staging::{Observer, Plan, Staging};
 use crate::backup::restore::steps::StepSender;
 use crate::backup::restore::tasks::{Failed, shortened};
 use crate::backup::restore::upload::{SavedAttributes, Top, Upload};
+use crate::backup::restore::users::Tolerated;
 use crate::backup::save::in_task;
 use crate::client::{Client, Error, ErrorKind, Existing, Result};
 use crate::fs::*;
@@ -25,11 +26,11 @@ use std::collections::HashMap;
 const INODES_AHEAD: usize = 64;
 
 impl Restore {
-    /// Restore the names, and return [their number](Restore::count). With `is_forced`, a database that has started in
-    /// the target meanwhile does not fail the restore. `progress` is called with the number of names so far.
+    /// Restore the names, and return [their number](Restore::count). `progress` is called with the number of names so
+    /// far.
     pub async fn run<O: Observer>(
         mut self,
-        is_forced: bool,
+        tolerated: Tolerated,
         observer: &mut O,
         progress: impl FnMut(u64),
     ) -> Result<u64> {
@@ -39,7 +40,7 @@ impl Restore {
             _ if count == 0 => Ok(()),
             // Only a directory has a plan.
             Some(mut plan) => {
-                plan.is_forced = is_forced;
+                plan.tolerated = tolerated;
                 self.restore_directory(plan, observer, progress).await
             }
             None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
@@ -117,23 +118,13 @@ impl Restore {
         // no newer format than snapshots do.
         let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
-        if let Some(ino) = self.live_link(&self.source) {
-            return Ok(steps.submit(Command::Link { ino, parent: directory, name: to }).await?);
-        }
-
-        let (node, metadata) = describe(self.live.clone(), self.source).await?;
         let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let hidden = Location { parent: directory, name: name.clone() };
-        let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
 
-        let fill_and_rename = async {
+        let build_and_rename = async {
             // The restore steps call the hidden inode `inner`. They rename it from `name` to `to`, within `directory`.
-            let inner = made.ino;
-            // The copy must not keep an expiry or access lists that it has inherited from the target's directory.
-            steps.disinherit(&made).await?;
-            steps.share(&self.source, inner).await?;
-            metadata.apply(&steps, inner).await?;
+            let inner = self.build_file(&steps, hidden.clone()).await?;
             let step = if self.existing == Existing::Replace {
                 RestoreStep::Replace { directory, name, inner, to }
             } else {
@@ -141,10 +132,25 @@ impl Restore {
             };
             steps.submit(Command::Restore(step)).await
         };
-        let Err(failure) = fill_and_rename.await else { return Ok(()) };
+        let Err(failure) = build_and_rename.await else { return Ok(()) };
         // If the removal fails too, the first error matters more.
         let _ = steps.unlink(hidden).await;
         Err(failure.into())
+    }
+
+    /// Create the copy, or the missing hard link, at the `hidden` name. Returns its inode.
+    async fn build_file(&self, steps: &StepSender, hidden: Location) -> Result<Ino, Failure> {
+        if let Some(ino) = self.live_link(&self.source) {
+            steps.link(ino, hidden).await?;
+            return Ok(ino);
+        }
+        let (node, metadata) = describe(self.live.clone(), self.source).await?;
+        let made = steps.make(hidden, node, AttributeChanges::default(), Bytes::new()).await?;
+        // The copy must not keep an expiry or access lists that it has inherited from the target's directory.
+        steps.disinherit(&made).await?;
+        steps.share(&self.source, made.ino).await?;
+        metadata.apply(steps, made.ino).await?;
+        Ok(made.ino)
     }
 
     /// Whether the file at the target equals the source already.

@@ -5,9 +5,11 @@
 //! upload, publishes the tree, and cleans up after a success or a failure.
 
 use super::hidden::Staging;
+use super::plan::Plan;
 use super::publish::FailedRestore;
 use crate::backup::restore::databases::Databases;
 use crate::backup::restore::upload::Top;
+use crate::backup::restore::users::{Tolerated, has_locks};
 use crate::client::{Error, Existing};
 
 /// How a running restore communicates with the user, or with the program that has started it.
@@ -31,7 +33,7 @@ impl Staging {
     ) -> Result<u64, Error> {
         let checked_load = async {
             let loaded = load.await?;
-            self.check_databases().await?;
+            Box::pin(self.check_users()).await?;
             Ok(loaded)
         };
         let loaded = tokio::select! {
@@ -53,16 +55,22 @@ impl Staging {
         }
     }
 
-    /// Fail if a database runs in a target that is to be replaced, because the database would write its cached pages
-    /// into the restored files. The subcommand or the library has checked this before the upload too, but an upload can
-    /// take hours.
-    async fn check_databases(&self) -> Result<(), Error> {
-        if self.existing != Existing::Replace || self.plan.is_forced {
+    /// Fail if a database runs in a target that is to be replaced, or a program has locked a file there. The subcommand
+    /// or the library has checked this before the upload too, but an upload can take hours.
+    async fn check_users(&self) -> Result<(), Error> {
+        let Plan { path, tolerated, .. } = &self.plan;
+        if self.existing != Existing::Replace || *tolerated == Tolerated::Everybody {
             return Ok(());
         }
-        let databases = Databases::at(&self.steps.client, &self.plan.path).await?;
-        let Some(evidence) = databases.running.first() else { return Ok(()) };
-        let why = format!("a database was started during the restore: {evidence}. Stop it, and repeat the restore");
-        Err(Error::other(why).during("restore", &self.plan.path))
+        let client = &self.steps.client;
+        let databases = Databases::at(client, path).await?;
+        let what = if let Some(evidence) = databases.running.first() {
+            format!("a database was started during the restore: {evidence}")
+        } else if *tolerated == Tolerated::Nobody && has_locks(client, path).await? {
+            "a program has locked a file there during the restore".into()
+        } else {
+            return Ok(());
+        };
+        Err(Error::other(format!("{what}. Stop it, and repeat the restore")).during("restore", path))
     }
 }

@@ -6,6 +6,7 @@
 //! inside it, and the two later *exchange* their entries: all of them, or in a *merge* only those that differ.
 
 use crate::backup::restore::upload::SavedAttributes;
+use crate::backup::restore::users::Tolerated;
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::*;
 use crate::proxy::{Failure, ask};
@@ -25,9 +26,8 @@ pub struct Plan {
     /// Whether the tree comes from a backup of keelfs or from a snapshot. These record the quota and the expiry of the
     /// saved directory, which replace those of the target. The archive of another program usually records neither.
     pub(super) is_backup: bool,
-    /// Whether the restore goes on although a database runs in the target. It is false in a new plan, and the caller
-    /// sets it for `--force`.
-    pub is_forced: bool,
+    /// Despite which users of the target the restore goes on. In a new plan, that is nobody.
+    pub tolerated: Tolerated,
 }
 
 /// How the tree becomes visible.
@@ -92,7 +92,7 @@ impl Plan {
             parent_path: path.clone(),
             space: None,
             is_backup,
-            is_forced: false,
+            tolerated: Tolerated::Nobody,
         })
     }
 
@@ -111,7 +111,7 @@ impl Plan {
             parent_path,
             space: None,
             is_backup,
-            is_forced: false,
+            tolerated: Tolerated::Nobody,
         })
     }
 

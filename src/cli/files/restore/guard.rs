@@ -111,6 +111,7 @@ fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     words.extend(args.only.iter().map(|only| format!("--only {}", bash_word(&escaped(only)))));
     words.extend(args.schedules.then(|| "--schedules".into()));
     words.extend(args.no_expiry.then(|| "--no-expiry".into()));
+    words.extend(args.delete_expiring.then(|| "--delete-expiring".into()));
     words.extend(args.dry_run.then(|| "--dry-run".into()));
     words.push("--replace".into());
     // Without the flags that select the cluster, the command could replace the files of another cluster.

@@ -14,7 +14,7 @@ pub mod report;
 mod sources;
 
 use crate::archive::{Item, SavedSchedule};
-use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload};
+use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload, check_archive_of_snapshot};
 use crate::cli::access::{self, Change};
 use crate::cli::args::RestoreArgs;
 use crate::cli::output::{self, Output};
@@ -59,12 +59,17 @@ async fn run(
     // Check the target before anything is changed. `plan.old_names` lists what the target contains now.
     let is_backup = first_start.is_some();
     let mut plan = Plan::new(tree, path, is_backup).await?;
-    plan.is_forced = args.force;
     guard::check(remote, args, path, &plan.old_names, first_start.as_ref()).await?;
     let replaces_files = !plan.old_names.is_empty();
+    let was_saved_here =
+        first_start.as_ref().is_some_and(|start| guard::saved_path(start, args) == remote.whole_path(path));
+    let is_of_snapshot = last_start.as_ref().is_some_and(|start| start.of_snapshot);
+    if was_saved_here && is_of_snapshot && !args.delete_expiring {
+        check_archive_of_snapshot(tree, path, "--delete-expiring").await?;
+    }
     if args.replace {
         // Programs such as databases may still be using the files that would be replaced.
-        report::check_users(tree, path, args.force, args.dry_run).await?;
+        plan.tolerated = report::check_users(tree, path, args.force, args.dry_run).await?;
     }
 
     if let Some(directory) = &args.only {
@@ -83,7 +88,6 @@ async fn run(
     // A program that still has an old file open after the restore does not see the restored file. This filter selects
     // the old files, so that `warn_of_users` below can name the mounts that still use them. Even a missing target may
     // have old files: if the backup was made of this path, somebody may have deleted the target while it was in use.
-    let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
 
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };

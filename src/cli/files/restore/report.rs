@@ -7,19 +7,17 @@
 //! The cluster knows only which mounts use a file, not which programs. So a *user* in the names below is a mount, which
 //! messages show by the label of its session. An [`Effect`] is one name that a restore creates, changes or removes.
 
-use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_files};
+use crate::backup::restore::{Databases, Effect, EffectKind, Tolerated, signs_of_use};
 use crate::cli::files::stat::kind;
 use crate::cli::output;
 use crate::client::{Client, TreePath};
-use crate::fs::{DeletedFilesFilter, Ino};
+use crate::fs::DeletedFilesFilter;
 use crate::machine::console::{self, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::all_sessions;
-use crate::proxy::ask;
 use crate::text::printable;
 use crate::timing::KEEP_ALIVE_INTERVAL;
 use serde_json::{Value, json};
-use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
 /// After a file is deleted, each mount counts as its user until the mount reports otherwise. Within this time, a
@@ -28,8 +26,6 @@ const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// A mount that has sent nothing for so long has missed a renewal of its session.
 const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The most signs of use, such as running databases, that one warning names.
-const SIGNS_SHOWN_MAX: usize = 10;
 /// The advice for programs that use replaced files. It begins with databases, because the restart that helps other
 /// programs damages a database.
 const REMEDY: &str = "If such a program is a database whose files you have restored, a restart is not enough: stop it, \
@@ -73,9 +69,9 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Checks whether programs use the target, before it is replaced. If a database runs there, this fails, unless the
-/// restore is forced or a dry run. Other signs of use cause a warning, and a question if a person is at the terminal.
-pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult {
+/// Checks whether programs use the target, before it is replaced. Unless the restore is forced or a dry run, a running
+/// database fails it, and any other sign of use needs the answer yes.
+pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult<Tolerated> {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
         Err(refusal) if !is_forced && !is_dry_run => return Err(refusal.into()),
@@ -83,58 +79,23 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
         _ => {}
     }
 
-    let mut signs = databases.running;
-    for directory in databases.doubtful {
-        signs.push(format!("{directory} looks like a database, and keelfs cannot tell whether it runs"));
-    }
-    if signs.is_empty() && has_locks(tree, target).await {
-        signs.push("programs hold locks in the target".into());
-    }
-    // Asking the mounts for open files takes two seconds, so it is done only if a person can answer the question below.
-    // A script is told after the restore which mounts use replaced files.
-    if signs.is_empty() && !is_forced && stdin().is_terminal() {
-        for mount in mounts_with_open_files(tree, target).await? {
-            signs.push(format!("programs on a mount ({}) have files open in the target", printable(mount.as_bytes())));
-        }
-    }
-    if signs.is_empty() {
-        return Ok(());
-    }
-
+    let may_ask = !is_forced && !is_dry_run;
+    let unasked = if is_forced { Tolerated::Everybody } else { Tolerated::Nobody };
+    let Some(signs) = signs_of_use(tree, target, databases, may_ask).await? else { return Ok(unasked) };
     warn(&format!(
-        "{}. A database that runs during its restore can damage the restored files: stop it first. If that is too \
-         late, stop it, restore it again with --replace, and only then start it",
-        signs[..signs.len().min(SIGNS_SHOWN_MAX)].join("; ")
+        "{signs}. Programs lose their locks on replaced files, and what they write there. A database that runs during \
+         its restore can damage the restored files: stop it first. If that is too late, stop it, restore it again with \
+         --replace, and only then start it"
     ));
-    if is_forced || is_dry_run {
-        return Ok(());
+    if !may_ask {
+        return Ok(unasked);
     }
-    let answer = output::confirm(&format!("Replace {target} anyway?"))?;
-    // Without a terminal there is no answer, and the restore goes ahead.
-    if answer == Some(false) {
-        return Err(ExitError::failed(format!("{target} was not changed")));
+    if output::confirm(&format!("Replace {target} anyway?"))? != Some(true) {
+        return Err(ExitError::failed(format!(
+            "{target} was not changed: stop the programs that use it, or add --force"
+        )));
     }
-    Ok(())
-}
-
-/// Whether a file at or below `target` is locked. `false` also if the cluster does not tell, as with a scoped
-/// certificate.
-async fn has_locks(tree: &Client, target: &TreePath) -> bool {
-    let Ok(target) = tree.resolve(target).await else { return false };
-    // A page of the answer may be empty although more follow. `next` is the inode after which the next page begins; no
-    // inode has the number 0.
-    let mut next = Some(Ino(0));
-    // One locked file decides the result, so a page need not have more.
-    let files_max = 1;
-    while let Some(after) = next
-        && let Ok(locked) = tree.ask(ask::locks(target.ino, after, files_max)).await
-    {
-        if !locked.files.is_empty() {
-            return true;
-        }
-        next = locked.next;
-    }
-    false
+    Ok(Tolerated::Programs)
 }
 
 /// After a restore: warn of the mounts whose programs may still use the deleted files that `filter` selects, and return

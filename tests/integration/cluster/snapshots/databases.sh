@@ -23,10 +23,11 @@ is new cat mnt1/app/pg/base/1
 says 'restore it again' keelfs snapshot restore s /app/pg --replace --force
 is '' cat mnt1/app/pg/base/1
 
-# A restored pid file does not stand in the way of the next restore. Redis leaves no sign at all.
+# A restored pid file does not show whether the database runs. Redis leaves no sign at all.
 keelfs restore full.tar /app --replace --force
-says '/app/pg looks like a database' keelfs restore full.tar /app --replace
+refused '/app/pg looks like a database' keelfs restore full.tar /app --replace </dev/null
 has_said '/app/redis looks like a database'
+rm mnt1/app/{pg/postmaster.pid,redis/dump.rdb}
 
 # SQLite stays connected after a wrong deletion.
 for mount in mnt1 behind; do
@@ -45,30 +46,34 @@ for mount in mnt1 behind; do
     is 100 sqlite3 "$mount/app/sql/db" 'select count(*) from rows'
 done
 
-# A database starts during the upload.
+# A database starts during the upload, or another program takes a lock.
 mkfifo archive
-refused 'started during the restore' keelfs restore archive /app --replace &
-restore=$!
-exec 4>archive
-head -c 4096 full.tar >&4
-soon compgen -G 'mnt1/app/.keelfs-restore-*'
-exec 3<mnt1/app/level/LOCK
-flock 3
-tail -c +4097 full.tar >&4
-exec 4>&-
-wait "$restore"
-is 'level pg redis sql' on_one_line ls -A mnt1/app
-exec 3<&-
+touch mnt1/app/lock
+for case in 'level/LOCK:a database was started' 'lock:has locked a file there'; do
+    refused "${case#*:} during the restore" keelfs restore archive /app --replace &
+    restore=$!
+    exec 4>archive
+    head -c 4096 full.tar >&4
+    soon compgen -G 'mnt1/app/.keelfs-restore-*'
+    exec 3<"mnt1/app/${case%:*}"
+    flock 3
+    tail -c +4097 full.tar >&4
+    exec 4>&-
+    wait "$restore"
+    is 'level lock pg redis sql' on_one_line ls -A mnt1/app
+    exec 3<&-
+done
 
-# Another lock only causes a warning, and a question on a terminal.
+# Another lock causes a question. Without a terminal, the answer is no.
 exec 3<mnt1/www/lock
 flock 3
 touch mnt1/www/new
 echo n | refused 'Replace /www anyway?' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
+echo y | refused 'hold locks' keelfs snapshot restore s /www --replace
+has_said 'add --force'
 test -e mnt1/www/new
 echo y | says 'is restored' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
 test ! -e mnt1/www/new
-says 'hold locks' keelfs snapshot restore s /www --replace
 exec 3<&-
 
 # So does an open file, but only in the target.

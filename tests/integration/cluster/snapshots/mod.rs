@@ -2,7 +2,7 @@
 
 use crate::cluster::write_behind::run;
 use crate::common::{Cluster, PATIENCE, machine};
-use keelfs::client::{Client, DifferenceKind, ErrorKind, RestoreOptions};
+use keelfs::client::{Client, DifferenceKind, ErrorKind, LockOptions, RestoreOptions};
 
 /// Holds [S2].
 #[test]
@@ -33,6 +33,12 @@ fn a_restore_undoes_what_diff_shows_and_respects_quotas_locks_and_watchers() {
 #[test]
 fn a_rollback_leaves_alone_what_has_not_changed() {
     run(&Cluster::start_with(1, [1], &["-o", "notify"]), include_str!("rollback.sh"));
+}
+
+/// Holds [B10].
+#[test]
+fn a_rollback_spares_the_files_that_its_snapshot_omits() {
+    run(&Cluster::start_with(1, [1], &["--tls"]), include_str!("expiring.sh"));
 }
 
 /// Holds [B5].
@@ -97,6 +103,10 @@ fn the_library_reads_compares_and_restores() {
         let running = snapshot.restore("/", RestoreOptions::new().replace(true)).await.unwrap_err();
         assert!(running.to_string().ends_with("add RestoreOptions::force"), "{running}");
         snapshot.restore("/", RestoreOptions::new().replace(true).force(true)).await?;
+        let lock = client.lock("/f", LockOptions::new()).await?;
+        let locked = snapshot.restore("/", RestoreOptions::new().replace(true)).await.unwrap_err();
+        assert!(locked.to_string().contains("hold locks"), "{locked}");
+        lock.unlock().await;
         snapshot.restore("/", RestoreOptions::new().replace(true)).await?;
         client.delete_snapshot("s").await?;
         assert_eq!(snapshot.read("/f").await.unwrap_err().kind(), ErrorKind::NotFound);

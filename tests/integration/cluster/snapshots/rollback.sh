@@ -20,7 +20,7 @@ pids+=($!)
 soon grep established ready
 
 # The restore undoes the changes on both mounts.
-keelfs snapshot restore s /app --replace
+keelfs snapshot restore s /app --replace --force
 is good cat /proc/$$/fd/3/page
 test /proc/$$/fd/5 -ef mnt1/app/data/link
 for mount in mnt1 behind; do
@@ -49,4 +49,4 @@ is 'created /app/conf/later modified /app/conf/settings modified /app/data/b mod
 keelfs check
 
 # The restore of a backup also advises to restart programs. The archive is compressed with a very large window.
-keelfs backup /app | zstd --long=31 | says 'Restart the other programs' keelfs restore - /app --replace
+keelfs backup /app | zstd --long=31 | says 'Restart the other programs' keelfs restore - /app --replace --force

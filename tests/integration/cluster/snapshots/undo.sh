@@ -64,7 +64,7 @@ keelfs lock /q/app/lock --ttl 10s -- bash -c hold &
 holder=$!
 pids+=("$holder")
 soon test -e held
-keelfs snapshot restore s /q/app --replace
+keelfs snapshot restore s /q/app --replace --force
 is '' keelfs snapshot diff s
 is "$written" written_metrics
 exits_with 5 wait "$holder"

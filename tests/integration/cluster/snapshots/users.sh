@@ -34,12 +34,15 @@ rm -r mnt1/app/html
 names_only user keelfs snapshot restore s /app --missing
 exec 4<&-
 
-# The restore itself replaces the file.
+# The restore itself replaces the file, but only if it is forced.
 for restore in 'snapshot restore s /app/db' 'snapshot restore s /app' 'restore full.tar /app'; do
     exec 4>>user/app/db
     echo new >&4
     # shellcheck disable=SC2086 # several words
-    names_only user keelfs $restore --replace
+    refused "mount $PWD/user) have files open" keelfs $restore --replace </dev/null
+    grep new mnt1/app/db
+    # shellcheck disable=SC2086 # several words
+    names_only user keelfs $restore --replace --force
     no_match -E 'beside it|hold locks' said
     exec 4>&-
 done
@@ -58,13 +61,13 @@ for restore in 'snapshot restore s' 'restore full.tar'; do
     pids+=($!)
     soon says /app/lock keelfs locks
     # shellcheck disable=SC2086 # several words
-    says 'programs hold locks in the target' keelfs $restore /app --replace
+    says 'programs hold locks in the target' keelfs $restore /app --replace --force
     has_said 'restore it again'
     wait $! || true
 done
 
 # The cluster does not know what a silent mount uses, so the restore does not claim to know it.
 pkill -KILL -f -- "mount .*$PWD/user"
-soon says 'do not respond' keelfs restore full.tar /app --replace
+soon says 'do not respond' keelfs restore full.tar /app --replace --force
 has_said "mount $PWD/user)"
 no_match 'still use' said

@@ -154,20 +154,21 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
 
     keelfs("restore 0.tar /copy");
     expect("a new path", &full, "/copy");
-    keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last}"));
+    // `--force` saves the wait for the mounts' lists of open files.
+    keelfs(&format!("restore 0.tar /copy --replace --force --then 1.tar --then {last}"));
     expect("increments over an old tree", &changed, "/copy");
-    keelfs(&format!("restore 0.tar /copy --replace --only / --then 1.tar --then {last}"));
+    keelfs(&format!("restore 0.tar /copy --replace --force --only / --then 1.tar --then {last}"));
     expect("a selection from increments", &changed, "/copy");
-    keelfs("snapshot restore full /tree --replace");
+    keelfs("snapshot restore full /tree --replace --force --delete-expiring");
     expect("a rollback", &lasting, "/tree");
     let rolled_back = Manifest::of_tree(tree, "/tree");
     rolled_back.expect_inodes_of(&changed, true);
-    keelfs("snapshot restore full /tree --replace");
+    keelfs("snapshot restore full /tree --replace --force --delete-expiring");
     Manifest::of_tree(tree, "/tree").expect_inodes_of(&rolled_back, false);
     keelfs(&format!("backup /tree --to 3.tar --since {last}"));
-    keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last} --then 3.tar"));
+    keelfs(&format!("restore 0.tar /copy --replace --force --then 1.tar --then {last} --then 3.tar"));
     expect("an increment over a rollback", &lasting, "/copy");
-    keelfs("restore 0.tar /tree --replace");
+    keelfs("restore 0.tar /tree --replace --force");
     expect("back in its place", &full, "/tree");
     Manifest::of_tree(tree, "/tree").expect_inodes_of(&rolled_back, true);
     keelfs("check");
@@ -175,10 +176,10 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
 
     let mounted = Manifest::of_directory(&cluster.at(1).join(".snapshots/full/tree"));
     lasting.harmless().expect("a snapshot in a mount", &mounted, Detail::Owners);
-    keelfs("snapshot restore full /tree --to /copy --replace");
+    keelfs("snapshot restore full /tree --to /copy --replace --force");
     expect("a restored snapshot", &lasting, "/copy");
     keelfs("backup /tree --snapshot full --to snapshot.tar");
-    keelfs("restore snapshot.tar /copy --replace");
+    keelfs("restore snapshot.tar /copy --replace --force");
     expect("the backup of a snapshot", &lasting, "/copy");
     keelfs("snapshot delete full");
     keelfs("rm --recursive /copy");

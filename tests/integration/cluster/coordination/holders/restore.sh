@@ -41,7 +41,7 @@ soon is here cat mnt1/services/a
 test ! -e order
 
 # After a restore of the whole tree, the first command ends before the second begins.
-keelfs backup | keelfs restore - / --replace
+keelfs backup | keelfs restore - / --replace --force
 wait "$second"
 exits_with 5 wait "$first"
 grep 'removed, moved or replaced' first.log

@@ -52,7 +52,7 @@ soon grep last events
 no_match -v last events
 
 # A restore takes the rewritten file for unchanged, and keeps its inode.
-keelfs snapshot restore "$worn" /app --replace
+keelfs snapshot restore "$worn" /app --replace --force
 test /proc/$$/fd/3 -ef mnt1/app/log
 keelfs check --data
 says SCRUBBED keelfs status
