@@ -9,7 +9,7 @@ mounted web "$NODE1:/projects/web"
 # Restores replace the directory while a program has it open.
 exec 3<web
 echo broken >web/page
-keelfs restore full.tar --replace
+keelfs restore full.tar --replace --force
 is good cat web/page
 rm -r mnt1/projects
 keelfs restore full.tar --replace
