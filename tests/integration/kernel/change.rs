@@ -172,6 +172,10 @@ impl Change {
                 set(&f, "user.keelfs.ttl", b"1d")?;
                 set(&f, "user.keelfs.ephemeral", b"session")?;
                 set(&d, "user.keelfs.default-ttl", b"1d own")?;
+                // A file with its own expiry could not be linked into another directory, as the oracle's file can.
+                calls::removexattr(&f, "user.keelfs.ttl")?;
+                calls::removexattr(&f, "user.keelfs.ephemeral")?;
+                calls::removexattr(&d, "user.keelfs.default-ttl")?;
             }
             Kind::Link => fs::hard_link(&f, &other)?,
             Kind::UnlinkOther => fs::remove_file(&other)?,
