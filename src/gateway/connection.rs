@@ -16,6 +16,7 @@ use super::parser::{Parsed, Parser, Request};
 use super::responses::Response;
 use crate::client::Client;
 use crate::limits::{CS733_IDLE_SECONDS_MAX, CS733_TRANSFER_SECONDS_MAX};
+use crate::net::Users;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -37,6 +38,7 @@ const BATCH_BYTES: usize = 64 << 10;
 pub struct Common {
     pub client: Client,
     pub budget: Budget,
+    pub users: Users,
 }
 
 /// Serve one client until it disconnects, is too slow, sends a request whose end cannot be found, or `stop` is
@@ -100,6 +102,12 @@ enum Received {
 
 impl Connection {
     async fn run(&mut self, stop: &CancellationToken) -> io::Result<()> {
+        if let Err(why) = self.common.users.check(self.socket.local_addr()?, self.socket.peer_addr()?) {
+            Response::AccessDenied.append_to(&mut self.out);
+            // Boxed for the same reason as below.
+            Box::pin(self.close()).await?;
+            return Err(why);
+        }
         loop {
             while let Some(event) = self.parser.next_event() {
                 self.request_clock = RequestClock::Stopped;

@@ -22,8 +22,8 @@
 //!
 //! Deliberately absent:
 //!
-//! * Authentication. The protocol has none: listen on loopback or a trusted network.
-//! * Access checks. Whoever can connect acts as the node.
+//! * Authentication. The protocol has none, so its port serves only certain [users](crate::net::Users).
+//! * Access checks. Whoever is served acts as the node.
 //! * Directories below the root.
 //! * Concurrency within one connection. The requests of one client take effect in the order in which they were sent, so
 //!   each starts after the response to the one before. Cost: pipelining saves network round trips, but no rounds of
@@ -46,6 +46,7 @@ mod responses;
 
 use crate::client::Client;
 use crate::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
+use crate::net::Port;
 use crate::proxy::Proxy;
 use crate::telemetry::repeated::Repeated;
 use clients::Clients;
@@ -53,7 +54,7 @@ use connection::Common;
 use responses::Response;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 /// How long requests in progress may continue after `stop`.
@@ -79,16 +80,18 @@ pub fn fuzz_requests<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> usize {
 }
 
 /// Serve clients until `stop`; returns when the last connection has ended.
-pub async fn serve(proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
+pub async fn serve(proxy: Proxy, port: Port, stop: CancellationToken) {
     // The clients may take half of the files that this process may open.
     let connections = within_open_files(CS733_CONNECTIONS_MAX, 2);
-    serve_at_most(connections, proxy, listener, stop).await;
+    serve_at_most(connections, proxy, port, stop).await;
 }
 
-async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
+async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: CancellationToken) {
+    let Port { listener, users } = port;
     let common = Common {
         client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
+        users,
     };
     let mut clients = Clients::at_most(connections);
     let warnings = Repeated::default();
@@ -128,10 +131,11 @@ async fn refuse(mut socket: TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::Users;
     use crate::proxy::Client;
     use std::net::SocketAddr;
     use tokio::io::{AsyncBufReadExt, BufReader};
-    use tokio::net::TcpSocket;
+    use tokio::net::{TcpListener, TcpSocket};
 
     /// Send a request and return the response. The request is malformed, so the test needs no cluster.
     async fn request(client: &mut BufReader<TcpStream>) -> String {
@@ -148,7 +152,8 @@ mod tests {
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let unreachable = Client::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
-        let served = tokio::spawn(serve_at_most(3, unreachable.proxy("test"), listener, stop.clone()));
+        let port = Port { listener, users: Users::Own };
+        let served = tokio::spawn(serve_at_most(3, unreachable.proxy("test"), port, stop.clone()));
         let connect = async || BufReader::new(TcpStream::connect(address).await.unwrap());
         let mut clients = Vec::new();
         for _ in 0..3 {

@@ -1,8 +1,8 @@
 //! The response lines of cs733, a text protocol for reading and writing files over TCP, and which one each failure
 //! gets.
 //!
-//! The protocol has only four error responses. Three have a specific meaning: a wrong version, a missing file, and a
-//! malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.
+//! The protocol has only four errors for a request. Three have a specific meaning: a wrong version, a missing file, and
+//! a malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.
 
 use crate::client::{Error, ErrorKind};
 use crate::fs::LogIndex;
@@ -26,6 +26,8 @@ pub enum Response {
     },
     FileNotFound,
     Malformed,
+    /// The port does not serve the client's user.
+    AccessDenied,
     /// The request failed, or its outcome is unknown. For example, there is no majority, the storage has failed, or a
     /// `write` names something that is not a regular file.
     Internal,
@@ -42,6 +44,7 @@ impl Response {
             Response::VersionMismatch { current } => write!(out, "ERR_VERSION {}\r\n", current.0),
             Response::FileNotFound => write!(out, "ERR_FILE_NOT_FOUND\r\n"),
             Response::Malformed => write!(out, "ERR_CMD_ERR\r\n"),
+            Response::AccessDenied => write!(out, "ERR_ACCESS_DENIED\r\n"),
             Response::Internal => write!(out, "ERR_INTERNAL\r\n"),
         };
         written.expect("writing into a vector cannot fail");

@@ -107,6 +107,11 @@ impl Access {
         !self.is_local && self.password.is_none()
     }
 
+    /// Whether the server needs no password only because it listens on a loopback address.
+    pub(super) fn relies_on_loopback(&self) -> bool {
+        self.is_local && self.password.is_none()
+    }
+
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refused> {
         if self.is_local && !headers.get(header::HOST).is_some_and(is_loopback) {
             return Err(Refused::OtherHost);

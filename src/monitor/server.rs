@@ -6,8 +6,10 @@
 
 use super::access::{Access, Password, Refused};
 use crate::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
+use crate::net::Users;
 use axum::Router;
 use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use hyper::server::conn::http1;
@@ -85,7 +87,25 @@ impl Server {
     /// against the access that the [`Options`] allow. A long response, such as a download, is cut off shortly after its
     /// connection has lived for [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
-        let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check_access));
+        self.serve_each(|_| routes.clone(), stop).await;
+    }
+
+    /// Like [`Server::serve`], with a `page` that shows files. Unless a password protects it, the page is only for
+    /// `users`. The `metrics` name no files, and Prometheus has a user of its own.
+    pub(crate) async fn serve_with_page(self, metrics: Router, page: Router, users: Users, stop: CancellationToken) {
+        let users = if self.access.relies_on_loopback() { users } else { Users::All };
+        let all = metrics.clone().merge(page);
+        let check = |stream: &TcpStream| users.check(stream.local_addr()?, stream.peer_addr()?);
+        let routes_of = |stream: &TcpStream| match check(stream) {
+            Ok(()) => all.clone(),
+            Err(why) => metrics.clone().fallback((StatusCode::FORBIDDEN, format!("{why}\n"))),
+        };
+        self.serve_each(routes_of, stop).await;
+    }
+
+    /// Serve each connection with the routes that `routes_of` chooses for it.
+    async fn serve_each(self, routes_of: impl Fn(&TcpStream) -> Router, stop: CancellationToken) {
+        let access = from_fn_with_state(Arc::new(self.access), check_access);
         let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, OPEN_FILES_DIVISOR)));
         let tasks = TaskTracker::new();
         let accept = async {
@@ -93,7 +113,7 @@ impl Server {
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 match self.listener.accept().await {
                     Ok((stream, _)) => {
-                        let routes = routes.clone();
+                        let routes = routes_of(&stream).layer(access.clone());
                         let stop = stop.clone();
                         tasks.spawn(async move {
                             serve_connection(stream, routes, stop).await;

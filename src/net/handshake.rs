@@ -140,7 +140,8 @@ pub(super) async fn accept(
 ) -> Result<Hello> {
     let first = match frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await {
         // This error means that the caller has begun a TLS handshake, although this process has no certificate.
-        Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_tls(stream, e).await),
+        // The caller cannot decode the response, but sees that it is not TLS.
+        Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_unread(stream, e).await),
         first => first?.message,
     };
 
@@ -173,8 +174,8 @@ fn decode_hello(first: &Message) -> std::result::Result<Hello, Denial> {
     }
 }
 
-/// Respond without TLS to a caller that uses it. The caller cannot decode the response, but sees that it is not TLS.
-async fn refuse_tls(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Error) -> Error {
+/// Refuse a caller whose hello has not been read. Returns `why`.
+pub(super) async fn refuse_unread(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Error) -> Error {
     // Linger before the connection is closed, so that the caller can still read the response.
     if send(stream, Direction::Response, KIND_REFUSED, why.to_string().as_bytes()).await.is_ok() {
         tls::linger(stream).await;

@@ -15,6 +15,7 @@
 //! | `identity` | who a process is, and whether it may take part |
 //! | `lineage` | which cluster a recovered one replaces |
 //! | `address`, `reach` | node addresses, their lookup, and the test that members reach a new node |
+//! | `users` | which users of this machine may call without a certificate |
 //! | `wire`, `frame` | sockets, and how a message is laid out on them |
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
 //! | `handshake` | what both ends check before the first message |
@@ -53,6 +54,7 @@ mod responses;
 mod server;
 mod tls;
 mod tls_error;
+mod users;
 mod wire;
 mod writer;
 
@@ -65,7 +67,8 @@ pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
 pub use server::{Handler, Server};
 pub use tls_error::{DateError, depends_on_clock, has_expired, is_revocation};
-pub use wire::{Dialer, Listener, Wire, dial_through, listen};
+pub use users::Users;
+pub use wire::{Dialer, Listener, Port, Wire, dial_through, listen};
 
 // Earlier names, kept for programs that use the library.
 #[doc(hidden)]

@@ -184,11 +184,12 @@ impl<H: Handler> Server<H> {
         loop {
             match listener.accept().await {
                 Ok((wire, address)) => {
+                    let allowed = listener.check_caller(address);
                     let handshake_ended = handshakes.begin().await;
                     let server = self.clone();
                     self.tasks.spawn(async move {
                         let stop = server.stop.clone();
-                        stop.run_until_cancelled(server.run_connection(wire, address, handshake_ended)).await;
+                        stop.run_until_cancelled(server.run_connection(wire, address, allowed, handshake_ended)).await;
                     });
                 }
                 // Usually there are no file descriptors left: wait for other connections to end.
@@ -204,8 +205,14 @@ impl<H: Handler> Server<H> {
     ///
     /// The token `handshake_ended` works in both directions. This task cancels it to tell [`Handshakes`] that the
     /// handshake has ended. [`Handshakes`] cancels it to abort a slow handshake while other connections wait.
-    async fn run_connection(self: Arc<Self>, wire: Wire, address: SocketAddr, handshake_ended: CancellationToken) {
-        let handshake = timeout(HANDSHAKE_TIME, self.shake_hands(wire));
+    async fn run_connection(
+        self: Arc<Self>,
+        wire: Wire,
+        address: SocketAddr,
+        allowed: Result<()>,
+        handshake_ended: CancellationToken,
+    ) {
+        let handshake = timeout(HANDSHAKE_TIME, self.shake_hands(wire, allowed));
         let unless_aborted = handshake_ended.run_until_cancelled(handshake).await;
         handshake_ended.cancel();
 
@@ -228,8 +235,9 @@ impl<H: Handler> Server<H> {
         self.refused.warn(why, format_args!("refused a connection from {address}: {why}"));
     }
 
-    /// Encrypt the connection if this process has a certificate, and identify the caller.
-    async fn shake_hands(&self, wire: Wire) -> Result<Accepted> {
+    /// Encrypt the connection if this process has a certificate, and identify the caller. `allowed` is the result of
+    /// [`Listener::check_caller`].
+    async fn shake_hands(&self, wire: Wire, allowed: Result<()>) -> Result<Accepted> {
         let (mut wire, certificate) = match &self.own.keys {
             Some(keys) => {
                 // Boxed, so that the memory of the TLS handshake is freed when it ends, not with the connection.
@@ -240,6 +248,9 @@ impl<H: Handler> Server<H> {
         };
 
         let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
+        if let Err(why) = allowed {
+            return Err(handshake::refuse_unread(&mut stream, why).await);
+        }
         let proven_role = certificate.as_ref().map(PeerCertificate::role);
         let admit = |node, start: &Start| self.handler.admit(node, start);
         let hello = handshake::accept(&mut stream, &self.own, proven_role, admit).await?;

@@ -4,6 +4,7 @@
 //! gives each server its own [`Listener`], and installs a [`Dialer`] for the outgoing connections of that thread.
 
 use super::message::Purpose;
+use super::users::Users;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use keelfs_base::timing::{CONTROL_UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_MAX};
@@ -33,6 +34,17 @@ pub struct Wire {
 pub trait Listener: Send + Sync + 'static {
     /// The next connection, and the address of its caller.
     fn accept(&self) -> impl Future<Output = Result<(Wire, SocketAddr)>> + Send;
+
+    /// Fails if the caller at this address, which was just accepted, must be refused whatever it sends.
+    fn check_caller(&self, _caller: SocketAddr) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// A TCP port, and whom it serves.
+pub struct Port {
+    pub listener: TcpListener,
+    pub users: Users,
 }
 
 /// Opens connections.
@@ -101,6 +113,16 @@ impl Listener for TcpListener {
                 return Ok((wire, (address.ip().to_canonical(), address.port()).into()));
             }
         }
+    }
+}
+
+impl Listener for Port {
+    async fn accept(&self) -> Result<(Wire, SocketAddr)> {
+        Listener::accept(&self.listener).await
+    }
+
+    fn check_caller(&self, caller: SocketAddr) -> Result<()> {
+        self.users.check(self.listener.local_addr()?, caller)
     }
 }
 

@@ -54,7 +54,7 @@ use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::metrics::{self, NodeMetrics};
 use crate::monitor::{self, page};
-use crate::net::{Identity, Keys, Role, Start};
+use crate::net::{Identity, Keys, Port, Role, Start};
 use crate::proxy::{Client as ClusterClient, NodeStatus, Proxy};
 use crate::raft::{self, Replica, Rewriting};
 use crate::server::Server;
@@ -79,9 +79,9 @@ pub const VERSION: &str = env!("KEELFS_VERSION");
 /// The limit of open files below which a node warns. It suffices for 5,000 clients, half of the most that a node
 /// accepts.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
-/// The warning for a node that has a certificate, and also serves the cs733 protocol.
-pub const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: whoever reaches its port, such as \
-                                 any user of this machine, can read and change all files in the top directory";
+/// The warning for a node that has a certificate, and opens the cs733 protocol to everybody.
+const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: with --insecure-no-tls, \
+                             whoever reaches its port can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -138,7 +138,7 @@ impl Claim {
             }
             None => None,
         };
-        if cs733.is_some() && options.keys.is_some() {
+        if cs733.is_some() && options.keys.is_some() && options.insecure_no_tls {
             tracing::warn!("{CS733_WARNING}");
         }
         let metrics = match &options.metrics {
@@ -235,7 +235,8 @@ impl Claim {
         };
 
         node.start_listener(listener, address, ledger, &options);
-        node.start_monitor(metrics, http_server);
+        node.start_monitor(metrics, http_server, &options);
+        let cs733 = cs733.map(|listener| Port { listener, users: options.users_without_certificate() });
         node.start_rewriter(rewriting);
         if let Err(error) = node.bring_up(&mut directory, is_log_empty, cs733).await {
             node.stop().await;
@@ -261,7 +262,8 @@ impl Node {
     ) {
         let stop = &self.stop_listener;
         let dispatch = Arc::new(Dispatch::new(self.replica.clone(), self.server.clone()));
-        let serving = dispatch.clone().serve(listener, self.own.clone(), stop.clone());
+        let port = Port { listener, users: options.users() };
+        let serving = dispatch.clone().serve(port, self.own.clone(), stop.clone());
         self.spawn_essential("the listener", stop, serving);
         if let Some(ledger) = ledger {
             self.spawn_essential("the ledger task", stop, ledger.run(self.replica.clone(), stop.clone()));
@@ -274,6 +276,7 @@ impl Node {
                 own: self.own.clone(),
                 handler: dispatch,
                 listening: vec![address],
+                users: options.users(),
                 allows_other_machines: options.keys.is_some() || options.insecure_no_tls,
             };
             self.spawn_essential("the address task", stop, new_addresses.run(stop.clone()));
@@ -285,7 +288,7 @@ impl Node {
         &mut self,
         directory: &mut DataDirectory,
         is_log_empty: bool,
-        cs733: Option<TcpListener>,
+        cs733: Option<Port>,
     ) -> Result<(), ExitError> {
         // `bootstrapped` is false only on the node that is to found the cluster, and only until it has done so.
         if !directory.bootstrapped {
@@ -311,13 +314,13 @@ impl Node {
 
     /// Serve the metrics and the status page, if there is an `http_server`. They also answer while the node waits for
     /// its cluster. Changes of the leader are counted in any case, because clients can ask for the metrics too.
-    fn start_monitor(&mut self, metrics: NodeMetrics, http_server: Option<monitor::Server>) {
+    fn start_monitor(&mut self, metrics: NodeMetrics, http_server: Option<monitor::Server>, options: &NodeOptions) {
         let stop = self.stop_front_ends.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
         if let Some(http_server) = http_server {
             let page = page::routes(ClusterClient::within(self.server.clone()), self.proxy("status page"));
-            let routes = metrics::route(move || metrics.text()).merge(page);
-            let serving = http_server.serve(routes, stop.clone());
+            let metrics = metrics::route(move || metrics.text());
+            let serving = http_server.serve_with_page(metrics, page, options.users(), stop.clone());
             self.spawn_essential("the metrics listener", &stop, serving);
         }
     }
@@ -332,10 +335,10 @@ impl Node {
         self.spawn_essential("the rewriter", &self.stop_front_ends, rewriter);
     }
 
-    fn start_gateway(&mut self, cs733: Option<TcpListener>) {
-        if let Some(listener) = cs733 {
+    fn start_gateway(&mut self, cs733: Option<Port>) {
+        if let Some(port) = cs733 {
             let proxy = self.proxy("cs733");
-            let serving = gateway::serve(proxy, listener, self.stop_front_ends.clone());
+            let serving = gateway::serve(proxy, port, self.stop_front_ends.clone());
             self.spawn_essential("the cs733 listener", &self.stop_front_ends, serving);
         }
     }

@@ -8,7 +8,7 @@
 //! its new address, with [`new_address`].
 
 use super::identity::DataDirectory;
-use crate::net::{Identity, Keys, NodeAddress};
+use crate::net::{Identity, Keys, NodeAddress, Port, Users};
 use crate::proxy::Client as ClusterClient;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
@@ -49,6 +49,7 @@ pub struct AddressWatcher {
     pub handler: Arc<Dispatch>,
     /// Where the node listens already.
     pub listening: Vec<SocketAddr>,
+    pub users: Users,
     /// Whether other machines may connect to this node.
     pub allows_other_machines: bool,
 }
@@ -66,7 +67,8 @@ impl AddressWatcher {
             match self.listen(&node_address).await {
                 Ok(listener) => {
                     tracing::info!("the address of this node is {node_address} now: listening there too");
-                    servers.spawn(self.handler.clone().serve(listener, self.own.clone(), stop.clone()));
+                    let port = Port { listener, users: self.users };
+                    servers.spawn(self.handler.clone().serve(port, self.own.clone(), stop.clone()));
                 }
                 // This need not be a fault: the address may be that of a router, which forwards to this machine.
                 Err(why) if reported.as_ref() != Some(&node_address) => {

@@ -5,11 +5,10 @@ use super::requests::Server;
 use super::scoped::ScopedServer;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Rejection, Start};
+use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Port, Rejection, Start};
 use keelfs_protocol::{KIND_FIRST, Request};
 use keelfs_raft::Replica;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 /// Passes Raft messages to the replica, and all others to the server.
@@ -29,13 +28,8 @@ impl Dispatch {
     ///
     /// The large future is boxed and this function is never inlined, so that other crates do not compile it again.
     #[inline(never)]
-    pub fn serve(
-        self: Arc<Self>,
-        listener: TcpListener,
-        own: Identity,
-        stop: CancellationToken,
-    ) -> BoxFuture<'static, ()> {
-        keelfs_net::Server::run(listener, own, self, stop).boxed()
+    pub fn serve(self: Arc<Self>, port: Port, own: Identity, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        keelfs_net::Server::run(port, own, self, stop).boxed()
     }
 }
 

@@ -58,8 +58,7 @@ pub struct StartArgs {
     /// Node N listens on P+N [default: 7700]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_528))]
     pub base_port: Option<u16>,
-    /// Node N serves the cs733 protocol on P+N. There, any user of this machine can read and change all files in the
-    /// top directory [default: 1000 above --base-port]
+    /// Node N serves the cs733 protocol on P+N. [default: 1000 above --base-port]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_528))]
     pub cs733_base_port: Option<u16>,
     /// Node N serves metrics for Prometheus on P+N [default: no metrics]

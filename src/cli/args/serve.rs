@@ -64,8 +64,8 @@ pub struct ServeArgs {
     /// certificates
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
-    /// Allow connections from other machines although they are not encrypted or authenticated. Needed without --tls,
-    /// and with --cs733-listen also with it
+    /// Allow connections from other machines and users, although they are not encrypted or authenticated. Needed
+    /// without --tls, and with --cs733-listen also with it
     #[arg(long)]
     pub insecure_no_tls: bool,
     /// Mount the tree here
@@ -74,8 +74,7 @@ pub struct ServeArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither certificates nor permissions: any
-    /// user who reaches the port can read and change all files in the top directory
+    /// Serve the cs733 text protocol here, to root and the node's user
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::args::values::address_with_port)]
     pub cs733_listen: Option<std::net::SocketAddr>,
     /// Serve metrics for Prometheus here, at /metrics. Other machines need a password: see --metrics-password

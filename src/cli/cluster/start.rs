@@ -19,7 +19,6 @@ use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mount::options::mount_options;
 use crate::machine::process::runtime::block_on;
-use crate::node::CS733_WARNING;
 use std::fs;
 use std::net::SocketAddr;
 
@@ -59,11 +58,6 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
         block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
 
-    // A user who asks for TLS expects that only holders of a certificate get access. But each node of a trial cluster
-    // also serves the cs733 protocol, which has no authentication.
-    if args.tls {
-        warn(CS733_WARNING);
-    }
     let reports = report(&cluster)?;
     output.show(&reports, || table(&reports))?;
     show_mounts(&cluster, output)

@@ -18,8 +18,10 @@ use crate::net::keys::{create_authority, issue};
 use crate::net::{Keys, NodeId, Role};
 use crate::node::DataDirectory;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -76,10 +78,27 @@ impl ClusterDir {
         dir.join(FILE).exists()
     }
 
+    /// Fails if `dir` is closed to this user, so that a cluster in it would seem to be missing.
+    pub fn check_access(dir: &Path) -> ExitResult {
+        let is_denied = dir.join(FILE).try_exists().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+        if is_denied && dir.is_dir() {
+            let why = "only root and the user who has started a trial cluster can use it; use sudo";
+            return Err(ExitError::failed(format!("cannot open {}: {why}", dir.display())));
+        }
+        Ok(())
+    }
+
+    /// Closes the directory to other users, because the logs in it name files.
+    pub fn make_private(&self) -> ExitResult {
+        let what = || format!("cannot close {} to other users", self.dir.display());
+        fs::set_permissions(&self.dir, Permissions::from_mode(0o700)).context(what)
+    }
+
     pub fn load(dir: &Path) -> ExitResult<ClusterDir> {
         let file = dir.join(FILE);
         let shown = dir.display();
         if !file.exists() {
+            ClusterDir::check_access(dir)?;
             return Err(ExitError::failed(format!("no cluster in {shown}: {FILE} does not exist. {}", advice(dir))));
         }
         let text = fs::read(&file).context(|| format!("cannot read {}", file.display()))?;

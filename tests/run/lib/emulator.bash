@@ -94,7 +94,7 @@ make_guest() {
     mkdir -p "$files"/{host,modules}
     cp "$system/bin/busybox" "$files"
     for module in $(modprobe -d "$kernel" -S "$(ls "$kernel/lib/modules")" -a --show-depends virtio_pci virtio_blk virtio_net \
-        9pnet_virtio 9p crc32c_generic ext4 fuse loop overlay veth bridge sch_tbf | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
+        9pnet_virtio 9p crc32c_generic ext4 fuse loop overlay veth bridge sch_tbf tcp_diag | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
         number=$((number + 1))
         xz -dcf "$module" >"$files/modules/$number.ko"
     done

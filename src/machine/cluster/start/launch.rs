@@ -23,6 +23,7 @@ const FORBIDDEN_FILE_SYSTEM: &str = "mounting over filesystem type";
 ///
 /// After an error the nodes keep running: they are usable without a mount, and a second start continues from there.
 pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
+    cluster.make_private()?;
     start_missing(cluster, nodes, timeout).map_err(|error| with_running_nodes(cluster, error))
 }
 

@@ -35,7 +35,7 @@ fn a_directory_of_this_machine_is_no_target_for_a_relative_source() {
 
 #[test]
 fn a_path_through_a_mount_gets_no_change_that_the_mount_refuses() {
-    script(&Cluster::start(1, [1]), include_str!("paths/access.sh"));
+    script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("paths/access.sh"));
 }
 
 #[test]

@@ -1,6 +1,11 @@
 # A path through a mount gets no change that the mount would refuse.
 # needs: root mounts
 
+# The other user below needs a certificate.
+cp -r cluster/keys/client keys
+chown -R 1234 keys
+export KEELFS_TLS=$PWD/keys
+
 mkdir -p mnt1/{d,empty} ro
 echo old | tee mnt1/f mnt1/d/f
 keelfs snapshot create s

@@ -15,6 +15,7 @@ keelfs keys create authority
 keelfs keys node authority keys
 settings first-data "$NODE2" >first.toml
 echo "cs733-listen = \"localhost:${NODE4#*:}\"" >>first.toml
+echo 'insecure-no-tls = true' >>first.toml
 settings second-data "$NODE3" >second.toml
 
 # `init`, `join` and `serve` make a cluster of two nodes.

@@ -1,0 +1,137 @@
+//! Which users of this machine a port serves.
+//!
+//! A loopback address keeps other machines out, but no user of this machine. And a caller without a certificate may
+//! read and change all files, whatever their modes are. So such a port serves only the users who could read the node's
+//! data directory anyway.
+//!
+//! TCP does not tell who calls. But on loopback the caller's socket is in the same kernel, which finds it by its
+//! addresses and reports its owner: see sock_diag(7). `/proc/net/tcp` has the owner too, but reading that file walks
+//! all sockets of the machine.
+
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with};
+use std::io::{Error, ErrorKind, Result};
+use std::net::{IpAddr, SocketAddr};
+
+// From linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h and linux/in.h.
+const NLM_F_REQUEST: u16 = 1;
+const NLMSG_ERROR: u16 = 2;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const IPPROTO_TCP: u8 = 6;
+const ALL_STATES: u32 = u32::MAX;
+const INET_DIAG_NOCOOKIE: [u8; 8] = [0xff; 8];
+/// The size of `nlmsghdr` and `inet_diag_req_v2`.
+const REQUEST_BYTES: u32 = 72;
+/// The size of `nlmsghdr` and `inet_diag_msg`, and the positions of the fields that are read.
+const RESPONSE_BYTES: usize = 88;
+const TYPE_AT: usize = 4;
+const ERROR_AT: usize = 16;
+const REMOTE_PORT_AT: usize = 22;
+const UID_AT: usize = 80;
+const INODE_AT: usize = 84;
+
+/// Whom a port serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Users {
+    /// Whoever reaches the port. Callers must show a certificate, or the operator trusts them all.
+    All,
+    /// Root, and the user of this process. The port must be on a loopback address.
+    Own,
+}
+
+impl Users {
+    /// Fails unless the connection from `caller` to the port at `server` is that of such a user. The text of the error
+    /// is meant for the caller.
+    pub fn check(self, server: SocketAddr, caller: SocketAddr) -> Result<()> {
+        if self == Users::All {
+            return Ok(());
+        }
+        let found = owner(caller, server).map_err(|why| {
+            let advice = "a node without a certificate needs the kernel's module tcp_diag for that";
+            Error::other(format!("cannot tell which user calls: {why}; {advice}"))
+        })?;
+        let own = rustix::process::geteuid().as_raw();
+        match found {
+            Some(user) if user == 0 || user == own => Ok(()),
+            Some(user) => {
+                let served = if own == 0 { "root".into() } else { format!("root and user {own}") };
+                let why = format!("without a certificate, this node serves only {served}, and not user {user}");
+                Err(Error::new(ErrorKind::PermissionDenied, format!("{why}; use sudo, or a mount")))
+            }
+            None => Err(Error::new(ErrorKind::UnexpectedEof, "the caller has closed its socket")),
+        }
+    }
+}
+
+/// The user who has created the socket at `local` that is connected to `remote`. `None`: it was closed.
+fn owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> {
+    let kernel =
+        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG))?;
+    send(&kernel, &request(local, remote), SendFlags::empty())?;
+    // The kernel has responded within `send`.
+    let mut response = [0; RESPONSE_BYTES];
+    recv(&kernel, &mut response, RecvFlags::DONTWAIT)?;
+    if u16::from_ne_bytes(field(&response, TYPE_AT)) == NLMSG_ERROR {
+        return Err(Error::from_raw_os_error(-i32::from_ne_bytes(field(&response, ERROR_AT))));
+    }
+
+    // A closed socket has no inode, and is reported as root's. If it is gone altogether, the kernel reports a socket
+    // that listens at `local` instead, and that has no remote port.
+    let is_open = u32::from_ne_bytes(field(&response, INODE_AT)) != 0;
+    let is_connected = u16::from_be_bytes(field(&response, REMOTE_PORT_AT)) == remote.port();
+    Ok((is_open && is_connected).then(|| u32::from_ne_bytes(field(&response, UID_AT))))
+}
+
+/// The message that asks for one socket.
+fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
+    let family = if local.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let fields: &[&[u8]] = &[
+        // `nlmsghdr`, without a sequence number and a sender
+        &REQUEST_BYTES.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &[0; 8],
+        // `inet_diag_req_v2`, without extensions
+        &[family.as_raw() as u8, IPPROTO_TCP, 0, 0],
+        &ALL_STATES.to_ne_bytes(),
+        // `inet_diag_sockid`, without an interface
+        &local.port().to_be_bytes(),
+        &remote.port().to_be_bytes(),
+        &padded(local.ip()),
+        &padded(remote.ip()),
+        &[0; 4],
+        &INET_DIAG_NOCOOKIE,
+    ];
+    fields.concat()
+}
+
+fn padded(address: IpAddr) -> [u8; 16] {
+    match address {
+        IpAddr::V4(address) => (u128::from(address.to_bits()) << 96).to_be_bytes(),
+        IpAddr::V6(address) => address.octets(),
+    }
+}
+
+fn field<const BYTES: usize>(response: &[u8; RESPONSE_BYTES], at: usize) -> [u8; BYTES] {
+    std::array::from_fn(|offset| response[at + offset])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn only_an_open_and_connected_socket_has_an_owner() {
+        // A machine may lack IPv6.
+        let listeners = [TcpListener::bind("127.0.0.1:0").unwrap()].into_iter().chain(TcpListener::bind("[::1]:0"));
+        for listener in listeners {
+            let server = listener.local_addr().unwrap();
+            let stream = TcpStream::connect(server).unwrap();
+            let caller = stream.local_addr().unwrap();
+            assert_eq!(owner(caller, server).unwrap(), Some(rustix::process::geteuid().as_raw()));
+            drop(stream);
+            assert_eq!(owner(caller, server).unwrap(), None);
+            assert_eq!(owner(server, SocketAddr::new(server.ip(), 1)).unwrap(), None);
+        }
+    }
+}
