@@ -1,40 +1,40 @@
 //! Finds the cluster, and the node of this machine, that the arguments of a subcommand mean.
 //!
-//! A subcommand usually names no cluster. It uses the first of these that exists:
+//! The user can name a cluster: by the nodes in `--node`, the trial cluster in `--dir`, or the nodes in `KEELFS_NODES`.
+//! A trial cluster is one that `keelfs cluster` runs on this machine. Usually the user names none, and means one of
+//! these:
 //!
-//! 1. The nodes in `--node`, the trial cluster in `--dir`, or the nodes in `KEELFS_NODES`. A trial cluster is one that
-//!    `keelfs cluster` runs on this machine.
-//! 2. The trial cluster in `./cluster`.
-//! 3. The cluster in the settings of this machine.
-//! 4. The cluster of the mount that contains the working directory.
+//! * The trial cluster in `./cluster`.
+//! * The cluster in the settings of this machine.
+//! * The cluster of the mount that contains the working directory.
 //!
-//! For example, on a machine with a node, `keelfs status` shows that node's cluster, even in a mount of another
-//! cluster. The user may not expect that, so a warning says which cluster is used.
+//! If these are different clusters, the subcommand fails. Otherwise `keelfs backup` could save a forgotten trial
+//! cluster in root's home instead of the real one, and `keelfs rm /a` in the trial's mount could remove a real file.
 //!
 //! In names, `keys` means a certificate with its private key.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
 use crate::client::{self, NODES_VARIABLE, look_up, nodes_of_environment};
+use crate::fuse::Origin;
 use crate::machine::cluster::directory::ClusterDir;
-use crate::machine::console::{shell_word, warn};
+use crate::machine::console::shell_word;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::mounted_path::{HINT_TIME, Mount};
 use crate::machine::process::within;
 use crate::machine::remote::{DEFAULT_DIR, Remote};
-use crate::machine::settings::local::{Local, is_same};
+use crate::machine::settings::local::{Local, have_common_node, is_same};
 use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
 use crate::net::NodeList;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 use std::time::Duration;
 use uuid::Uuid;
 
 /// How long to look for `./cluster` in a mount. A mount that waits for its majority would not answer.
 const LOOK_TIME: Duration = Duration::from_secs(1);
 
-/// Finds the cluster, in the order that the module's comment lists.
+/// Finds the cluster, as the module's comment describes.
 pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -56,9 +56,9 @@ pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Rem
 
 /// Finds the cluster for a subcommand that has a local path which leads into `mount`.
 ///
-/// A cluster that the user names (step 1) always comes first. Next comes the mount's cluster, but only if all paths of
-/// the subcommand are local. Otherwise the usual order holds, so that a path in the tree means the same file as in
-/// other subcommands.
+/// A cluster that the user names always comes first. Next comes the mount's cluster, but only if all paths of the
+/// subcommand are local. Otherwise the usual rule holds, so that a path in the tree means the same file as in other
+/// subcommands.
 pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -86,62 +86,76 @@ fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Re
     Remote::to(look_up(nodes)?, cluster, keys, args.timeout)
 }
 
-/// The cluster to use if none is named: steps 2 to 4 of the module's list.
+/// The cluster to use if none is named.
 ///
 /// * `local`: the node of this machine. `None`: use `node_of_package`.
-/// * `path_mount`: the mount of a path in the arguments. Step 4 uses it if the working directory is in no mount.
+/// * `path_mount`: the mount of a path in the arguments. It counts if the working directory is in no mount.
 fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>) -> ExitResult<Remote> {
     let working_mount = Mount::of_working_directory();
-    if has_default_trial_cluster(working_mount.as_ref()) {
+    let has_trial = has_default_trial_cluster(working_mount.as_ref());
+    let trial = has_trial.then(|| ClusterDir::load(DEFAULT_DIR.as_ref())).transpose()?;
+    let local = match local {
+        Some(local) => local,
+        None => &node_of_package()?,
+    };
+
+    let own = usable_cluster(local, args)?;
+    check_one_cluster(trial.as_ref(), own.as_ref(), working_mount.as_ref())?;
+
+    if let Some(trial) = trial {
         if args.tls.is_some() {
             return Err(ExitError::usage(format!(
                 "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
                  has its own certificates, or none"
             )));
         }
-        let trial = ClusterDir::load(DEFAULT_DIR.as_ref())?;
-        warn_of_hidden_cluster(&trial);
         return trial.remote(args.timeout);
     }
-
-    let local = match local {
-        Some(local) => local,
-        None => &node_of_package()?,
-    };
-    if let Some(mount) = working_mount.as_ref().or(path_mount) {
-        // `origin` is what the mount tells about itself, such as the id of its cluster.
-        match (local.cluster()?, &mount.origin) {
-            // The machine has no cluster of its own, so step 4 applies.
-            (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
-            // Step 3 applies, so warn if the mount shows another cluster. A machine that is only a client does not
-            // know the id of its cluster: `own_id` is then nil, and cannot be compared.
-            (Some((own_id, _)), Some(origin)) if !own_id.is_nil() && own_id.as_u128() != origin.cluster => {
-                let point = shell_word(&mount.entry.path);
-                warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
-            }
-            _ => {}
+    if own.is_none() {
+        match working_mount.as_ref().or(path_mount) {
+            Some(mount) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
+            Some(_) => {}
+            None => ClusterDir::check_access(DEFAULT_DIR.as_ref())?,
         }
     }
     Remote::of_machine(local, args.tls.as_deref(), args.timeout)
 }
 
-/// Warns if the trial cluster hides the cluster of this machine. A forgotten trial cluster in root's home would
-/// otherwise answer for the real one, unnoticed.
-fn warn_of_hidden_cluster(trial: &ClusterDir) {
-    // Some subcommands look for their cluster again and again, and must warn only once.
-    static WARNED: Once = Once::new();
-    let is_hidden = match node_of_package().and_then(|local| local.cluster()) {
-        Ok(own) => own.is_some_and(|(cluster, _)| cluster != trial.config.cluster),
-        // Damaged settings or data still belong to a cluster.
-        Err(_) => true,
-    };
-    if is_hidden {
-        let text = format!(
-            "this command uses the trial cluster in {DEFAULT_DIR}, not the cluster of this machine; to use the latter, \
-             run `cd /` first"
-        );
-        WARNED.call_once(|| warn(&text));
+/// The id and the nodes of the machine's cluster. `None`: the machine has none, or only root could use it.
+fn usable_cluster(local: &Local, args: &RemoteArgs) -> ExitResult<Option<(Uuid, NodeList)>> {
+    let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
+    if keys.is_none() && local.needs_root() { Ok(None) } else { local.cluster() }
+}
+
+/// Fails if two of these are different clusters: the trial cluster, that of this machine, and that of the mount.
+fn check_one_cluster(trial: Option<&ClusterDir>, own: Option<&(Uuid, NodeList)>, mount: Option<&Mount>) -> ExitResult {
+    // Each cluster that could be meant, with the flag that names it.
+    let mut choices = Vec::new();
+    if let Some(trial) = trial {
+        choices.push((trial.config.cluster, format!("`--dir {DEFAULT_DIR}` for the trial cluster")));
     }
+    if let Some((id, nodes)) = own {
+        choices.push((*id, format!("`--node {nodes}` for the cluster of this machine")));
+    }
+    if let Some(Mount { entry, origin: Some(origin), .. }) = mount {
+        let nodes = nodes_of(origin);
+        // A machine that is only a client does not know the id of its cluster, so the nodes are compared instead. If
+        // their names cannot be looked up, the attempt to connect reports that.
+        let is_of_client = own.is_some_and(|(id, own)| id.is_nil() && have_common_node(own, &nodes) != Some(false));
+        if !is_of_client {
+            let flag = format!("`--node {nodes}` for the cluster of {}", shell_word(&entry.path));
+            choices.push((Uuid::from_u128(origin.cluster), flag));
+        }
+    }
+
+    choices.dedup_by_key(|(id, _)| *id);
+    let [(_, one), (_, other), ..] = &choices[..] else { return Ok(()) };
+    // Callers take an error of usage to mean that the machine knows no cluster.
+    Err(ExitError::failed(format!("two clusters could be meant: give {one}, or {other}")))
+}
+
+fn nodes_of(origin: &Origin) -> NodeList {
+    NodeList(origin.nodes.iter().map(|node| (*node).into()).collect())
 }
 
 /// The cluster that a mount shows, with the certificate that the caller would use for that cluster anyway. `None`: the
@@ -159,8 +173,7 @@ fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     if !user_names_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }
-    let nodes = NodeList(origin.nodes.iter().map(|node| (*node).into()).collect());
-    of_nodes(&nodes, Uuid::from_u128(origin.cluster), args).map(Some)
+    of_nodes(&nodes_of(origin), Uuid::from_u128(origin.cluster), args).map(Some)
 }
 
 /// For `keelfs cluster`: the trial cluster in `dir`. If `dir` is the default and contains none, and the caller works in

@@ -67,15 +67,7 @@ impl Local {
     pub fn keys_for(&self, nodes: &NodeList) -> Option<PathBuf> {
         let keys = self.keys(None)?;
         let Ok(Some((_, members))) = self.cluster() else { return None };
-        if nodes.0.iter().any(|node| members.0.contains(node)) {
-            return Some(keys);
-        }
-
-        // Different names may resolve to the same node.
-        let named = nodes.resolve_blocking().ok()?;
-        let members = members.resolve_blocking().ok()?;
-        let is_member = |node: &SocketAddr| members.iter().any(|member| is_same_node(*node, *member));
-        named.iter().any(is_member).then_some(keys)
+        (have_common_node(nodes, &members) == Some(true)).then_some(keys)
     }
 
     /// Whether this machine has a node or a certificate that this user cannot read.
@@ -160,6 +152,18 @@ pub fn other_members(own: &DataDirectory) -> NodeList {
 /// The addresses of the members that a data directory lists, with its own node first.
 pub fn members(own: &DataDirectory) -> NodeList {
     NodeList(own.address().cloned().into_iter().chain(other_members(own).0).collect())
+}
+
+/// Whether two lists name at least one common node. `None`: the names of a list cannot be looked up.
+pub fn have_common_node(some: &NodeList, others: &NodeList) -> Option<bool> {
+    if some.0.iter().any(|node| others.0.contains(node)) {
+        return Some(true);
+    }
+
+    // Different names may resolve to the same node.
+    let some = some.resolve_blocking().ok()?;
+    let others = others.resolve_blocking().ok()?;
+    Some(some.iter().any(|node| others.iter().any(|other| is_same_node(*node, *other))))
 }
 
 /// Whether two addresses lead to the same node. All IP addresses of this machine count as equal, because a machine has

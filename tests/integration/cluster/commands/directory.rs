@@ -61,7 +61,7 @@ fn a_mistyped_configuration_file_is_refused_and_kept() {
 }
 
 #[test]
-fn a_trial_cluster_hides_that_of_the_machine_only_with_a_warning() {
+fn a_command_fails_if_two_clusters_could_be_meant() {
     machine::reserve(2);
     script(&Cluster::start(1, [1]), include_str!("hidden.sh"));
 }
